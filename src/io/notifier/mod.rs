@@ -338,6 +338,21 @@ pub async fn deliver_notification(
     result
 }
 
+/// Makes one attempt to deliver a rendered body that is not a notification, such as an eviction request, to a
+/// webhook or a program.
+///
+/// # Errors
+/// Returns why the body was not accepted.
+pub async fn deliver_body(delivery: &DeliveryMethod, body: String) -> Result<(), DeliveryError> {
+    match delivery {
+        DeliveryMethod::Webhook(endpoint, ..) => http::post(endpoint, &endpoint.path, body, None).await,
+        DeliveryMethod::Exec(exec_config) => exec::deliver_via_program(exec_config, body).await,
+        DeliveryMethod::ChatBot(..) | DeliveryMethod::Alertmanager(_) | DeliveryMethod::Email(_) => {
+            Err(DeliveryError::Permanent("this kind of receiver accepts only notifications".into()))
+        }
+    }
+}
+
 /// Sends a notification using the receiver's delivery method, without retries or fallbacks.
 async fn send_once(
     destination: &NotifyDestination,

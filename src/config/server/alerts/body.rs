@@ -11,43 +11,73 @@ use steerdns_core::observability::alert::template::{BodyEscaping, MessageTemplat
 /// Maximum length of `body`, in bytes. Real templates are far shorter.
 const BODY_BYTES_MAX: usize = 64 * 1024;
 
+/// What the `body` of a webhook or a program may contain.
+pub(crate) struct BodyTemplateSpec {
+    /// The allowed placeholders.
+    pub(crate) placeholders: &'static [&'static str],
+    /// The placeholders whose value is itself JSON, each with an example.
+    pub(crate) raw_json: &'static [(&'static str, &'static str)],
+    /// The template that applies if `body` is not set.
+    pub(crate) default: &'static str,
+    /// The hint for a template that does not render valid JSON.
+    pub(crate) quoting_hint: &'static str,
+}
+
+/// What the `body` of an alert receiver may contain.
+pub(super) const ALERT_BODY: BodyTemplateSpec = BodyTemplateSpec {
+    placeholders: &PLACEHOLDERS,
+    raw_json: &RAW_JSON_PLACEHOLDERS,
+    default: WEBHOOK_BODY,
+    quoting_hint: "put quotes around text placeholders, as in `\"{{summary}}\"`; leave `{{alerts}}`, \
+                   `{{count}}` and `{{firing}}` unquoted",
+};
+
 /// Parses a built-in template for the body of an alert webhook request, such as Slack's. Panics if it is
 /// invalid.
 pub(super) fn builtin_template(text: &str) -> MessageTemplate {
     MessageTemplate::parse(text, &PLACEHOLDERS).expect("built-in templates are valid")
 }
 
-/// Parses an alert webhook's `body` setting as a JSON template with placeholders. Returns the default body if
-/// `value` is `None`.
+/// Parses a `body` setting as a JSON template with placeholders. Returns the default body if `value` is
+/// `None`.
 pub(super) fn parse_json_body(
     value: Option<&ConfigValue<'_>>,
+    spec: &BodyTemplateSpec,
     diagnostics: &mut Vec<Diagnostic>,
 ) -> Option<MessageTemplate> {
-    let Some(value) = value else { return Some(builtin_template(WEBHOOK_BODY)) };
-    let parsed = MessageTemplate::parse(parse_body_text(value, diagnostics)?, &PLACEHOLDERS);
-    let parsed =
-        parsed.and_then(|template| template.validate_json(&RAW_JSON_PLACEHOLDERS).map(|()| template));
-    parsed.map_err(|error| diagnostics.push(template_diagnostic(value, &error, &PLACEHOLDERS))).ok()
+    let Some(value) = value else {
+        return Some(
+            MessageTemplate::parse(spec.default, spec.placeholders).expect("default bodies are valid"),
+        );
+    };
+    let parsed = MessageTemplate::parse(parse_body_text(value, diagnostics)?, spec.placeholders);
+    let parsed = parsed.and_then(|template| template.validate_json(spec.raw_json).map(|()| template));
+    let report = |error: TemplateError| {
+        let diagnostic = template_diagnostic(value, &error, spec.placeholders);
+        let needs_hint = diagnostic.hint.is_none() && matches!(error, TemplateError::InvalidJson(_));
+        diagnostics.push(if needs_hint { diagnostic.with_hint(spec.quoting_hint) } else { diagnostic });
+    };
+    parsed.map_err(report).ok()
 }
 
 /// Parses `body` for a receiver with the form content type. A JSON template stays JSON, as with `curl -d`.
 pub(super) fn parse_form_body(
     value: &ConfigValue<'_>,
+    spec: &BodyTemplateSpec,
     diagnostics: &mut Vec<Diagnostic>,
 ) -> Option<(MessageTemplate, BodyEscaping)> {
     let text = parse_body_text(value, diagnostics)?;
-    let parsed = |text| MessageTemplate::parse(text, &PLACEHOLDERS);
-    if let Some(template) =
-        parsed(text).ok().filter(|template| template.validate_json(&RAW_JSON_PLACEHOLDERS).is_ok())
+    let parsed = |text| MessageTemplate::parse(text, spec.placeholders);
+    if let Some(template) = parsed(text).ok().filter(|template| template.validate_json(spec.raw_json).is_ok())
     {
         return Some((template, BodyEscaping::Json));
     }
     // A form has no line breaks, but a long one may be split across lines in the file.
     let text: String = text.lines().map(str::trim).collect();
-    let form = MessageTemplate::parse(&text, &PLACEHOLDERS)
+    let form = MessageTemplate::parse(&text, spec.placeholders)
         .and_then(|template| template.validate_form().map(|()| template));
     let form =
-        form.map_err(|error| diagnostics.push(template_diagnostic(value, &error, &PLACEHOLDERS))).ok()?;
+        form.map_err(|error| diagnostics.push(template_diagnostic(value, &error, spec.placeholders))).ok()?;
     if text.split("=+").skip(1).any(|rest| rest.starts_with(|first: char| first.is_ascii_digit())) {
         let diagnostic = Diagnostic::warning(
             value.span.clone(),
@@ -93,14 +123,10 @@ pub(super) fn template_diagnostic(
                 "to send a form, set `headers = { Content-Type = \"application/x-www-form-urlencoded\" }`",
             )
         }
-        TemplateError::InvalidJson(_) => diagnostic.with_hint(
-            "put quotes around text placeholders, as in `\"{{summary}}\"`; leave `{{alerts}}`, \
-             `{{count}}` and `{{firing}}` unquoted",
-        ),
         TemplateError::InvalidForm => {
             diagnostic.with_hint("for example, `\"To=%2B15550100&Body={{summary}}\"`")
         }
-        TemplateError::Unclosed => diagnostic,
+        TemplateError::InvalidJson(_) | TemplateError::Unclosed => diagnostic,
     }
 }
 

@@ -1,11 +1,11 @@
 //! Parses `exec` receivers and the format of their `env_file`.
 
-use super::body::{parse_expected_response, parse_json_body};
+use super::body::{BodyTemplateSpec, parse_expected_response, parse_json_body};
 use super::raw::RawDeliveryMethod;
 use crate::clusters::checks::exec::{command_elements, parse_program_path};
 use crate::diagnostic::Diagnostic;
 use crate::document::TableReader;
-use steerdns_core::observability::alert::message::{PLACEHOLDERS, TOKEN_PLACEHOLDER};
+use steerdns_core::observability::alert::message::TOKEN_PLACEHOLDER;
 use steerdns_core::observability::alert::receiver::{ExecReceiverConfig, SecretString};
 use steerdns_core::observability::alert::template::MessageTemplate;
 
@@ -16,6 +16,7 @@ const ENV_FILE_BYTES_MAX: usize = 64 * 1024;
 /// arguments, where they would allow injection.
 pub(super) fn parse_exec_receiver(
     table: &mut TableReader<'_>,
+    spec: &BodyTemplateSpec,
     diagnostics: &mut Vec<Diagnostic>,
 ) -> Option<RawDeliveryMethod> {
     let args = table
@@ -27,8 +28,8 @@ pub(super) fn parse_exec_receiver(
     for arg in args.iter().skip(1) {
         let Some(text) = arg.parse_string(diagnostics) else { continue };
         // Text from a failed node could inject an option or shell code into an argument.
-        if MessageTemplate::parse(text, &PLACEHOLDERS)
-            .is_ok_and(|template| PLACEHOLDERS.iter().any(|name| template.has_placeholder(name)))
+        if MessageTemplate::parse(text, spec.placeholders)
+            .is_ok_and(|template| spec.placeholders.iter().any(|name| template.has_placeholder(name)))
         {
             let diagnostic =
                 Diagnostic::error(arg.span.clone(), "placeholders are not supported in `command`");
@@ -52,7 +53,7 @@ pub(super) fn parse_exec_receiver(
         parse_expected_response(table, Vec::new(), diagnostics)
     });
     let value = table.take("body");
-    let body = parse_json_body(value.as_ref(), diagnostics)?;
+    let body = parse_json_body(value.as_ref(), spec, diagnostics)?;
     if let Some(value) = value.filter(|_| body.has_placeholder(TOKEN_PLACEHOLDER)) {
         let diagnostic = Diagnostic::error(value.span, "`{{token}}` is not available for `exec` receivers");
         diagnostics.push(diagnostic.with_hint("put secrets in `env_file`"));

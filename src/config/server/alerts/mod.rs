@@ -9,13 +9,16 @@ mod raw;
 mod resolve;
 mod webhook;
 
-use self::body::template_diagnostic;
+pub(crate) use self::body::BodyTemplateSpec;
+use self::body::{ALERT_BODY, template_diagnostic};
 use self::exec::parse_exec_receiver;
 use self::filter::parse_alert_filter;
 use self::mail::parse_email_receiver;
 pub use self::raw::RawAlertConfig;
-use self::raw::{RECEIVERS_MAX, RawDeliveryMethod, RawReceiver, ReceiverKindTag};
+use self::raw::{RECEIVERS_MAX, RawDeliveryMethod, RawReceiver};
+pub(crate) use self::raw::{RawDelivery, ReceiverKindTag};
 pub use self::resolve::resolve_alerts;
+pub(crate) use self::resolve::resolve_delivery;
 use self::webhook::parse_http_receiver;
 use crate::diagnostic::{self, Diagnostic};
 use crate::document::{ConfigValue, TableReader};
@@ -89,6 +92,18 @@ fn parse_receiver(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) ->
     // Alertmanager decides this for each of its own receivers.
     let send_resolved =
         kind == Some(ReceiverKindTag::Alertmanager) || table.take_bool("send_resolved", diagnostics);
+    let delivery = parse_delivery(table, kind, &ALERT_BODY, diagnostics)?;
+    Some(RawReceiver { name, filter, regions, send_resolved, delivery })
+}
+
+/// Parses the remaining keys of a receiver or an eviction hook, which are its delivery settings. `spec`
+/// describes its `body`. Returns `None` if they are invalid.
+pub(crate) fn parse_delivery(
+    mut table: TableReader<'_>,
+    kind: Option<ReceiverKindTag>,
+    spec: &BodyTemplateSpec,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Option<RawDelivery> {
     let start_index = diagnostics.len();
     let roots_value = (kind != Some(ReceiverKindTag::Exec)).then(|| table.take("roots")).flatten();
     let roots = roots_value.as_ref().and_then(|value| value.parse_path(diagnostics));
@@ -98,7 +113,7 @@ fn parse_receiver(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) ->
             let delivery = parse_email_receiver(&mut table, password.is_some(), diagnostics);
             (password, delivery)
         }
-        Some(ReceiverKindTag::Exec) => (None, parse_exec_receiver(&mut table, diagnostics)),
+        Some(ReceiverKindTag::Exec) => (None, parse_exec_receiver(&mut table, spec, diagnostics)),
         Some(kind) => {
             table.reject_key(
                 "password_file",
@@ -108,7 +123,7 @@ fn parse_receiver(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) ->
             );
             let file = table.take("token_file");
             let token = file.as_ref().and_then(|value| value.parse_path(diagnostics));
-            (token, parse_http_receiver(&mut table, kind, file.as_ref(), diagnostics))
+            (token, parse_http_receiver(&mut table, kind, spec, file.as_ref(), diagnostics))
         }
         None => (None, None),
     };
@@ -127,5 +142,5 @@ fn parse_receiver(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) ->
             format!("`roots` is ignored because {plaintext_reason}; the connection is not encrypted");
         diagnostics.push(Diagnostic::warning(value.key_span, message));
     }
-    Some(RawReceiver { name, filter, regions, send_resolved, token_file: token, roots_file: roots, delivery })
+    Some(RawDelivery { token_file: token, roots_file: roots, method: delivery })
 }

@@ -29,14 +29,7 @@ pub struct RawAlertConfig {
 impl RawAlertConfig {
     /// Returns the files that hold tokens, passwords, signing secrets and environment variables.
     pub fn secret_files(&self) -> impl Iterator<Item = &SpannedValue<PathBuf>> {
-        self.receivers.iter().flat_map(|receiver| {
-            let other = match &receiver.delivery {
-                RawDeliveryMethod::Http { payload: RawPayload::ChatBot(_, file), .. }
-                | RawDeliveryMethod::Exec { env_file: file, .. } => file.as_ref(),
-                _ => None,
-            };
-            receiver.token_file.iter().chain(other)
-        })
+        self.receivers.iter().flat_map(|receiver| receiver.delivery.secret_files())
     }
 
     /// Returns the regions that receivers filter on.
@@ -53,10 +46,28 @@ pub(super) struct RawReceiver {
     /// The regions of `filter`, with their spans.
     pub(super) regions: Vec<SpannedValue<Arc<str>>>,
     pub(super) send_resolved: bool,
+    pub(super) delivery: RawDelivery,
+}
+
+/// The delivery settings of a receiver or an eviction hook, whose files have not been read.
+#[derive(Clone, Debug)]
+pub(crate) struct RawDelivery {
     /// The file with the secret that replaces `{{token}}`, or with the password.
     pub(super) token_file: Option<SpannedValue<PathBuf>>,
     pub(super) roots_file: Option<SpannedValue<PathBuf>>,
-    pub(super) delivery: RawDeliveryMethod,
+    pub(super) method: RawDeliveryMethod,
+}
+
+impl RawDelivery {
+    /// Returns the files that hold the token, password, signing secret or environment variables.
+    pub(crate) fn secret_files(&self) -> impl Iterator<Item = &SpannedValue<PathBuf>> {
+        let other = match &self.method {
+            RawDeliveryMethod::Http { payload: RawPayload::ChatBot(_, file), .. }
+            | RawDeliveryMethod::Exec { env_file: file, .. } => file.as_ref(),
+            _ => None,
+        };
+        self.token_file.iter().chain(other)
+    }
 }
 
 /// How a receiver is notified, without its secrets.
@@ -92,7 +103,7 @@ pub(super) enum RawPayload {
 
 /// The value of a receiver's `kind` key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum ReceiverKindTag {
+pub(crate) enum ReceiverKindTag {
     Alertmanager,
     Webhook,
     Slack,

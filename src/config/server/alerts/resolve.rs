@@ -9,7 +9,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
 use super::exec::parse_env_file;
-use super::raw::{RawAlertConfig, RawDeliveryMethod, RawPayload, RawReceiver, ReceiverUrl};
+use super::raw::{RawAlertConfig, RawDelivery, RawDeliveryMethod, RawPayload, RawReceiver, ReceiverUrl};
 use crate::diagnostic::{Diagnostic, SourceSpan};
 use crate::document::SpannedValue;
 use crate::text::wording::format_value;
@@ -31,7 +31,7 @@ pub fn resolve_alerts(
 ) -> AlertingConfig {
     let mut receivers = BTreeMap::new();
     for receiver in &raw.receivers {
-        let Some(delivery) = resolve_delivery(receiver, read_file, diagnostics) else { continue };
+        let Some(delivery) = resolve_delivery(&receiver.delivery, read_file, diagnostics) else { continue };
         let RawReceiver { name, filter, send_resolved, .. } = receiver.clone();
         let runbook = raw.runbook.clone();
         receivers.insert(
@@ -48,21 +48,20 @@ pub fn resolve_alerts(
     }
 }
 
-/// Builds the method by which alerts reach `receiver`, such as a webhook or email, reading the secret and
-/// certificate files that it names. Returns `None` if a file is unusable.
-fn resolve_delivery(
-    receiver: &RawReceiver,
+/// Builds a delivery method, such as a webhook or email, reading the secret and certificate files that `raw`
+/// names. Returns `None` if a file is unusable.
+pub(crate) fn resolve_delivery(
+    raw: &RawDelivery,
     read_file: &dyn Fn(&Path) -> io::Result<Vec<u8>>,
     diagnostics: &mut Vec<Diagnostic>,
 ) -> Option<DeliveryMethod> {
-    let is_password = matches!(receiver.delivery, RawDeliveryMethod::Email { .. });
-    let token = read_optional_file(&receiver.token_file, |path| {
+    let is_password = matches!(raw.method, RawDeliveryMethod::Email { .. });
+    let token = read_optional_file(&raw.token_file, |path| {
         read_secret_file(path, is_password, read_file, diagnostics)
     })?;
-    let roots = read_optional_file(&receiver.roots_file, |path| {
-        read_root_certificates(path, read_file, diagnostics)
-    })?;
-    Some(match receiver.delivery.clone() {
+    let roots =
+        read_optional_file(&raw.roots_file, |path| read_root_certificates(path, read_file, diagnostics))?;
+    Some(match raw.method.clone() {
         RawDeliveryMethod::Http { url, headers, user, expect, payload } => {
             let value = |_: &str| token.as_ref().map(|token| token.0.clone());
             let render = |template: &MessageTemplate| SecretString(template.render(&value));

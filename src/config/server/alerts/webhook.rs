@@ -3,7 +3,8 @@
 use std::net::{IpAddr, Ipv6Addr};
 
 use super::body::{
-    builtin_template, parse_expected_response, parse_form_body, parse_json_body, template_diagnostic,
+    BodyTemplateSpec, builtin_template, parse_expected_response, parse_form_body, parse_json_body,
+    template_diagnostic,
 };
 use super::chat_bot::parse_chat_bot;
 use super::raw::{RawDeliveryMethod, RawPayload, ReceiverKindTag, ReceiverUrl};
@@ -22,6 +23,7 @@ const FORM_CONTENT_TYPE: &str = "application/x-www-form-urlencoded";
 pub(super) fn parse_http_receiver(
     table: &mut TableReader<'_>,
     kind: ReceiverKindTag,
+    spec: &BodyTemplateSpec,
     token_file: Option<&ConfigValue<'_>>,
     diagnostics: &mut Vec<Diagnostic>,
 ) -> Option<RawDeliveryMethod> {
@@ -51,7 +53,7 @@ pub(super) fn parse_http_receiver(
         });
         parse_expected_response(table, status, diagnostics)
     });
-    let payload = parse_payload(table, kind, &headers, diagnostics);
+    let payload = parse_payload(table, kind, spec, &headers, diagnostics);
     let (url, payload) = (url?, payload?);
     if !url.is_tls && !is_loopback_host(&url.host) {
         if let Some(file) = token_file {
@@ -93,6 +95,7 @@ pub(super) fn parse_http_receiver(
 fn parse_payload(
     table: &mut TableReader<'_>,
     kind: ReceiverKindTag,
+    spec: &BodyTemplateSpec,
     headers: &[(String, MessageTemplate)],
     diagnostics: &mut Vec<Diagnostic>,
 ) -> Option<RawPayload> {
@@ -106,8 +109,8 @@ fn parse_payload(
     };
     let (body, escaping) = match kind {
         ReceiverKindTag::Webhook => match table.take("body") {
-            Some(value) if headers.iter().any(is_form) => parse_form_body(&value, diagnostics)?,
-            value => (parse_json_body(value.as_ref(), diagnostics)?, BodyEscaping::Json),
+            Some(value) if headers.iter().any(is_form) => parse_form_body(&value, spec, diagnostics)?,
+            value => (parse_json_body(value.as_ref(), spec, diagnostics)?, BodyEscaping::Json),
         },
         ReceiverKindTag::Slack => (builtin_template(SLACK_BODY), BodyEscaping::Json),
         ReceiverKindTag::PagerDuty => (builtin_template(PAGERDUTY_BODY), BodyEscaping::Json),
