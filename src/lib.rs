@@ -24,7 +24,7 @@
 //! | `core/health` | health check settings, probe scheduling, up/down state machines, quorum, overrides |
 //! | `core/steering` | routing policies: ranks the clusters for a client by distance, latency and load |
 //! | `core/authority` | `Plan`, `Snapshot` and `Publisher`; query answering, zone transfers, UPDATE, impact analysis |
-//! | `core/observability` | alerts, status, `explain`, expectations, history and incident reports |
+//! | `core/observability` | alerts, eviction, status, `explain`, expectations, history and incident reports |
 //! | `config` | parses and validates TOML and zone files; imports from other nameservers |
 //! | `net` | DNS transports: UDP, XDP, TCP, TLS, HTTPS and QUIC |
 //! | `io` | all other I/O: probes, file loading, the state directory, the admin API and dashboard, notifications, fleet gossip, Git, logs |
@@ -58,6 +58,7 @@
 //! core/authority/publisher   publishes a snapshot without the node; the next batch of queries uses it
 //! server/publishing          logs and persists the change
 //! server/alerts              evaluates the new snapshot; io/notifier delivers the alerts
+//! server/eviction            one TTL later, runs the hooks that disconnect the node's clients, if any
 //! ```
 //!
 //! # Other changes

@@ -22,6 +22,7 @@
 //! | `dnssec` | zone keys, presigning, and the DS records at parent zones |
 //! | `fleet` | shares overrides, verdicts and alerts with the other nameservers of the zones |
 //! | `alerts` | decides which alerts fire, and sends notifications |
+//! | `eviction` | runs the hooks that disconnect the clients of drained or failed nodes |
 //! | `admin` | the admin listener, the control socket, the audit log, and the world map |
 //! | `history` | records outages, traffic moves, changes and notifications in the state directory, for reports |
 //! | `stats` | counters and measurements for `/metrics` and `/status` |
@@ -39,6 +40,7 @@ mod transfers;
 mod admin;
 mod context;
 pub mod dynamic_update;
+mod eviction;
 pub mod fleet;
 pub mod history;
 mod lifecycle;

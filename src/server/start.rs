@@ -32,6 +32,7 @@ use crate::dynamic_update::UpdateService;
 use crate::dynamic_update::committer::UpdateCommitter;
 use crate::dynamic_update::initial_sync;
 use crate::dynamic_update::store::JournalStore;
+use crate::eviction::supervise_eviction;
 use crate::fleet::{self, FleetHandle};
 use crate::history::HistoryWriter;
 use crate::history::recorder::RecorderHandle;
@@ -367,6 +368,7 @@ fn spawn_background_tasks(
         sources,
         config.fleet.is_some(),
     ));
+    control.spawn(supervise_eviction(context.clone(), fleet.clone(), reloader.alert_inputs.subscribe()));
     let alerting = supervise_alerting(context.clone(), fleet.clone(), reloader.alert_inputs.subscribe());
     [control.spawn(alerting), control.spawn(balancer::run_balancer(context.clone(), fleet.clone()))]
 }

@@ -27,6 +27,7 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
             &["authority::update"],
             &["observability::alert", "observability::explain"],
             &[
+                "observability::eviction",
                 "observability::expectation",
                 "observability::history",
                 "observability::status",

@@ -26,6 +26,7 @@ const TARGETS: &[&str] = &[
     "steerdns::server::desks",
     "steerdns::server::drilling",
     "steerdns::server::encrypted",
+    "steerdns::server::eviction",
     "steerdns::server::exporting",
     "steerdns::server::failback",
     "steerdns::server::first",

@@ -35,6 +35,7 @@ mod documentation;
 mod drain_progress;
 mod drill;
 mod dynamic;
+mod eviction;
 mod explain_consistency;
 mod failback;
 mod family_down;

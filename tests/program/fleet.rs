@@ -287,6 +287,26 @@ fn fleet_sends_each_notification_once_even_if_the_sender_fails() {
 }
 
 #[test]
+fn fleet_evicts_the_clients_of_a_drained_node_once() {
+    let hook = MockWebhook::start(&[]);
+    let config = format!(
+        "[evict.edges]\nkind = \"webhook\"\nurl = \"http://{}/\"\ncauses = [\"drain\"]\n",
+        hook.address
+    );
+    let fleet = TestFleet::start(2, &config);
+    fleet.servers[1].cli_stdout(&["drain", "sin-1", "--reason", "disk"]);
+    let has_logged = |prefix: &str| {
+        let mut messages = fleet.servers.iter().flat_map(ServerProcess::log_messages);
+        messages.any(|message| message.starts_with(prefix))
+    };
+    wait_until("one nameserver evicts", || has_logged("evicted the clients of sin/sin-1"));
+    wait_until("the other one skips the eviction", || {
+        has_logged("skipped evicting the clients of sin/sin-1")
+    });
+    assert_eq!(hook.wait_for_requests(1).len(), 1);
+}
+
+#[test]
 fn report_merges_all_histories_and_names_an_unreachable_nameserver() {
     let mut fleet = TestFleet::start(3, "");
     fleet.wait_for_answers(&["192.0.2.11", "192.0.2.12"]);

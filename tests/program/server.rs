@@ -16,6 +16,7 @@ mod drills;
 mod dynamic_guard;
 mod dynamic_update;
 mod emptied_files;
+mod eviction;
 mod expectations;
 mod failback;
 mod file_watcher;

@@ -339,6 +339,9 @@ impl ConfigReader<'_> {
             }
         }
         includes.alerts = alerts::resolve_alerts(&server.alert, self.fs.read_file, &mut self.diagnostics);
+        for hook in &server.evict {
+            includes.eviction_hooks.extend(hook.resolve(self.fs.read_file, &mut self.diagnostics));
+        }
         includes
     }
 

@@ -263,7 +263,7 @@ static RECEIVER: TableSchema = TableSchema::new(&[
     .for_kinds(&["email"]),
 ]);
 
-static EXPECT: TableSchema = TableSchema::new(&[
+pub(super) static EXPECT: TableSchema = TableSchema::new(&[
     optional_key("status", STATUS_CODES, "200-299", "Accepted HTTP status codes. Not valid for `exec`."),
     optional_key(
         "body",
@@ -279,4 +279,4 @@ static EXPECT: TableSchema = TableSchema::new(&[
     ),
 ]);
 
-const URL: ValueType = Secret("HTTP(S) URL", "http://127.0.0.1:9093");
+pub(super) const URL: ValueType = Secret("HTTP(S) URL", "http://127.0.0.1:9093");

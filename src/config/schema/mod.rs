@@ -11,6 +11,7 @@
 mod alerts;
 mod checks;
 mod clusters;
+mod eviction;
 mod expect;
 mod file;
 mod json_schema;

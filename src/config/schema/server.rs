@@ -1,10 +1,10 @@
 //! The schema of steerdns.toml.
 
-use super::alerts;
 use super::key::ValueType::{
     AnyOf, Boolean, Duration, Enum, Integer, List, Map, NonEmptyList, Number, Secret, Text,
 };
 use super::key::{TableSchema, ValueType, enum_keywords, optional_key, required_key, required_key_unless};
+use super::{alerts, eviction};
 use crate::server::RemovalPolicy;
 use crate::server::https::ClientHeader;
 use steerdns_core::authority::content_steering::PathwayMode;
@@ -148,6 +148,13 @@ pub(super) static ROOT: TableSchema = TableSchema::new(&[
         "",
         "Settings that control when alerts are sent and which receivers get them. See \
          [Alerts](alerts.md).",
+    ),
+    optional_key(
+        "evict",
+        Map("edges", &ValueType::Table(&eviction::HOOK)),
+        "",
+        "Hooks that disconnect the clients of drained or failed nodes, keyed by name. At most 64 are \
+         allowed. See [Maintenance](maintenance.md).",
     ),
 ]);
 

@@ -3,6 +3,7 @@
 pub(crate) mod access;
 pub mod admin;
 pub mod alerts;
+pub mod eviction;
 pub mod fleet;
 pub mod git;
 pub mod https;
@@ -19,6 +20,7 @@ use std::time::Duration;
 use self::access::RawAdminAccess;
 use self::admin::AdminConfig;
 use self::alerts::RawAlertConfig;
+use self::eviction::RawEvictionHook;
 use self::fleet::{FleetConfig, parse_fleet};
 use self::git::{GitConfig, parse_git};
 use self::https::{HttpsConfig, TlsIdentityFiles, parse_https};
@@ -104,6 +106,8 @@ pub struct ServerConfig {
     pub fleet: Option<SpannedValue<FleetConfig>>,
     /// Alert timing and receivers.
     pub alert: RawAlertConfig,
+    /// The eviction hooks.
+    pub evict: Vec<RawEvictionHook>,
 }
 
 impl ServerConfig {
@@ -324,6 +328,7 @@ fn parse_root_table(
         user: table.take("user").and_then(|value| parse_user(&value, diagnostics)),
         fleet,
         alert: alerts::parse_alerts(table.take_section("alert", diagnostics), diagnostics),
+        evict: eviction::parse_hooks(&mut table, diagnostics),
         listen: listen.into_iter().map(|socket| socket.value).collect(),
     };
     table.finish(diagnostics);

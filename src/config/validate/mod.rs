@@ -46,6 +46,7 @@ use steerdns_core::dns::wire::tsig::TsigKey;
 use steerdns_core::dns::zone::compile::AdditionalRecords;
 use steerdns_core::health::check::CheckKind;
 use steerdns_core::observability::alert::receiver::AlertingConfig;
+use steerdns_core::observability::eviction::hook::EvictionHook;
 use steerdns_core::steering::balance::settings::BalanceConfig;
 use steerdns_core::steering::node_assignment::AssignmentCache;
 use steerdns_core::topology::cluster::{Cluster, Inventory};
@@ -59,6 +60,7 @@ mod detection_hint;
 mod detection_time;
 mod dnssec;
 mod dynamic;
+mod eviction;
 mod expectations;
 mod expose;
 mod external_targets;
@@ -92,6 +94,8 @@ pub struct ValidatedConfig {
     pub expectations: Vec<RawExpectation>,
     /// The alert receivers, and when they are notified.
     pub alerts: AlertingConfig,
+    /// The hooks that disconnect the clients of drained or failed nodes.
+    pub eviction_hooks: Vec<Arc<EvictionHook>>,
     /// The source locations of services, rules and nodes, for warnings about those that have no effect in the
     /// compiled plan.
     pub spans: DefinitionSpans,
@@ -146,6 +150,7 @@ pub(crate) fn validate_config(
     https_ports::check_https_ports(&config, (&inventory, &checks), &policies, &services, diagnostics);
     check_fleet_region(&config, diagnostics);
     receivers::check_receiver_regions(&config, diagnostics);
+    eviction::check_hook_filters(&config, diagnostics);
     let keys = secondaries::resolve_tsig_keys(&config, diagnostics);
     let cookies = secondaries::resolve_cookie_secrets(&config, diagnostics);
     let access = access::resolve_admin_access(&config, diagnostics);
@@ -217,6 +222,7 @@ pub(crate) fn validate_config(
         exposed_names,
         expectations,
         alerts: config.includes.alerts,
+        eviction_hooks: config.includes.eviction_hooks,
         spans,
     })
 }

@@ -14,6 +14,7 @@ use crate::zone_config::ZoneConfig;
 use steerdns_core::dns::wire::name::Name;
 use steerdns_core::dns::zone::record::Record;
 use steerdns_core::observability::alert::receiver::AlertingConfig;
+use steerdns_core::observability::eviction::hook::EvictionHook;
 use steerdns_core::topology::geo::location::Prefix;
 
 /// All configuration files, each parsed and validated on its own.
@@ -68,4 +69,6 @@ pub(crate) struct ReferencedFiles {
     pub secrets: HashMap<PathBuf, Vec<u8>>,
     /// The alert receivers, including their secrets.
     pub alerts: AlertingConfig,
+    /// The eviction hooks, including their secrets.
+    pub eviction_hooks: Vec<Arc<EvictionHook>>,
 }

@@ -1,7 +1,8 @@
 //! Observability: answer explanations, alerts, status, incident history, and checks of operators'
-//! expectations.
+//! expectations. Eviction hooks are here too, because they are triggered and delivered like alerts.
 
 pub mod alert;
+pub mod eviction;
 pub mod expectation;
 pub mod explain;
 pub mod history;

@@ -116,7 +116,7 @@ pub struct AuditActor {
     /// name is not authenticated.
     pub name: String,
     /// Where the request came from, which the sender cannot choose: an IP address, `uid 1000`, `signal`,
-    /// `files`, `repository` or `fleet`.
+    /// `files`, `repository`, `fleet` or `eviction`.
     pub origin: String,
     /// The name of the token that was presented.
     pub token_name: Option<Arc<str>>,

@@ -41,6 +41,8 @@ pub enum EventKind {
     Commit,
     /// An alert fired, is still firing, or resolved.
     Alert,
+    /// An eviction started, was postponed, or ended.
+    Eviction,
     /// A drill started or ended.
     Drill,
     /// The server started or stopped suspecting that its own network has failed.
@@ -64,6 +66,7 @@ impl EventKind {
             EventKind::Rejected => "refused",
             EventKind::Commit => "commit",
             EventKind::Alert => "alert",
+            EventKind::Eviction => "eviction",
             EventKind::Drill => "drill",
             EventKind::Vantage => "vantage",
             EventKind::Certificate => "certificate",

@@ -13,12 +13,15 @@ use super::notification_log::{
 };
 use steerdns_core::health::failback::{FailbackRecord, FailbackRecords, PoolName};
 use steerdns_core::health::quorum::{ClusterVotes, VotesByCluster};
+use steerdns_core::observability::eviction::claim::{EvictionClaim, EvictionClaims, EvictionKey};
 use steerdns_core::topology::cluster::IpFamily;
 
 /// The gossip key of [`MemberSummary`].
 pub const SUMMARY_KEY: &str = "facts";
 /// The gossip key of the addresses at which a server reaches its peers.
 pub const LINKS_KEY: &str = "links";
+/// The gossip key of a server's eviction claims.
+pub const EVICTIONS_KEY: &str = "evictions";
 /// The prefix of the gossip keys of health votes. A cluster key follows.
 pub const VOTES_KEY_PREFIX: &str = "votes/";
 /// The prefix of the gossip keys under which a server reports whether clusters have failed.
@@ -67,6 +70,8 @@ pub struct MemberState {
     pub delivery_progress: Option<DeliveryProgress>,
     /// The server's notification records, by the part of their key after [`NOTIFICATION_KEY_PREFIX`].
     pub notifications: BTreeMap<String, Arc<NotificationRecord>>,
+    /// The evictions that the server has started or recorded as done.
+    pub evictions: Arc<EvictionClaims>,
 }
 
 /// Encodes, as one JSON gossip value per cluster, this server's manual failback states: whether each pool (a
@@ -101,6 +106,10 @@ impl MemberState {
             (SUMMARY_KEY, _) => self.summary = parse_json_or_default(text),
             (LINKS_KEY, _) => self.links = parse_json_or_default(text),
             (DELIVERY_PROGRESS_KEY, _) => self.delivery_progress = Some(parse_json_or_default(text)),
+            (EVICTIONS_KEY, _) => {
+                let claims: Vec<(EvictionKey, EvictionClaim)> = parse_json_or_default(text);
+                self.evictions = Arc::new(claims.into_iter().collect());
+            }
             (NOTIFICATION_KEY_PREFIX, number) => match serde_json::from_str(text) {
                 Ok(record) => _ = self.notifications.insert(number.into(), Arc::new(record)),
                 Err(_) => _ = self.notifications.remove(number),

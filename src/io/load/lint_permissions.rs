@@ -17,7 +17,8 @@ const WORLD_READABLE: u32 = 0o004;
 pub fn lint_secret_permissions(server: &ServerConfig) -> Vec<Diagnostic> {
     let inline = server.keys.iter().filter(|key| matches!(key.secret, RawTsigSecret::Inline(_)));
     let inline = inline.take(1).map(|key| (&key.name.span, Path::new(&*key.name.span.source.path)));
-    let files = server.secret_files().chain(server.alert.secret_files());
+    let hook_files = server.evict.iter().flat_map(|hook| hook.secret_files());
+    let files = server.secret_files().chain(server.alert.secret_files()).chain(hook_files);
     let mut files: Vec<(&SourceSpan, &Path)> = files.map(|file| (&file.span, &*file.value)).collect();
     files.extend(
         server

@@ -48,6 +48,7 @@ use steerdns_core::authority::plan::router::{build_maps, collect_map_specs};
 use steerdns_core::observability::alert::evaluate::DatabaseBuildDate;
 use steerdns_core::observability::alert::file_faults::FileFault;
 use steerdns_core::observability::alert::receiver::AlertingConfig;
+use steerdns_core::observability::eviction::hook::EvictionHook;
 use steerdns_core::steering::compile::PolicyMap;
 use steerdns_core::steering::map_sharing::PolicyMapInput;
 use steerdns_core::steering::rules::Policy;
@@ -75,6 +76,8 @@ pub struct LoadedConfig {
     pub timings: LoadTimings,
     /// Who receives alerts, and when.
     pub alerts: AlertingConfig,
+    /// The hooks that disconnect the clients of drained or failed nodes.
+    pub eviction_hooks: Vec<Arc<EvictionHook>>,
     /// The names and build times of the GeoIP databases.
     pub databases: Vec<DatabaseBuildDate>,
     /// The location table merged from [`LoadedConfig::geo_data`]. It is large, so it is `None` when a map
@@ -204,7 +207,8 @@ impl<'a> ConfigLoader<'a> {
         let linked_at = Instant::now();
         let mut validated = validated.ok_or_else(|| std::mem::take(&mut diagnostics))?;
         (self.adjust)(&mut validated);
-        let ValidatedConfig { server, mut parts, expectations, alerts, spans, .. } = validated;
+        let ValidatedConfig { server, mut parts, expectations, alerts, eviction_hooks, spans, .. } =
+            validated;
         let needs_locations = expectations.iter().any(|raw| raw.expectation.needs_geolocation());
         let mut geo_data = GeoData::new(&server.geoip);
         let cached_geofeeds = cache.map_or(vec![], |cache| cache.geofeeds());
@@ -312,6 +316,7 @@ impl<'a> ConfigLoader<'a> {
             expectations: results,
             timings,
             alerts,
+            eviction_hooks,
             databases: build_times,
             locations,
             cache_update,

@@ -8,6 +8,7 @@ mod audit;
 mod commits;
 pub mod demand;
 mod dnssec_keys;
+mod evictions;
 mod failbacks;
 mod fleet;
 mod history;
@@ -42,6 +43,7 @@ pub use dnssec_keys::{
     DnssecKeyBundle, KEYS_DIR, PrivateKeyFile, import_key_if_newer, is_key_path, list_key_files,
     read_key_bundles, read_listed_zone_keys, read_zone_keys, remove_key, repair_key, write_key,
 };
+pub use evictions::{EVICTIONS_FILE, read_evictions, write_evictions};
 pub use failbacks::{FAILBACKS_FILE, read_failbacks, write_failbacks};
 pub use fleet::{
     CREDENTIALS_FILE, FLEET_COMMANDS_FILE, FLEET_STATE_FILE, StoredFleetState, read_credentials,
@@ -70,7 +72,7 @@ use steerdns_core::health::target_status::MAX_VERDICT_AGE;
 
 /// All files that must be preserved, in addition to those in [`KEYS_DIR`]. Anything else in the state
 /// directory can be rebuilt or is not ours.
-pub const PERSISTENT_FILES: [&str; 17] = [
+pub const PERSISTENT_FILES: [&str; 18] = [
     VERDICTS_FILE,
     COOKIE_SECRET_FILE,
     SERIALS_FILE,
@@ -78,6 +80,7 @@ pub const PERSISTENT_FILES: [&str; 17] = [
     AUDIT_FILE,
     audit::ROTATED_FILE,
     COMMITS_FILE,
+    EVICTIONS_FILE,
     failbacks::FAILBACKS_FILE,
     fleet::CREDENTIALS_FILE,
     fleet::FLEET_STATE_FILE,

@@ -56,6 +56,7 @@ use steerdns_core::observability::alert::signing::signing_conditions;
 use steerdns_core::observability::alert::slow_path::SlowPathMonitor;
 use steerdns_core::observability::alert::timing::AlertTiming;
 use steerdns_core::observability::alert::unlocated::UnlocatedMonitor;
+use steerdns_core::observability::eviction::hook::EvictionHook;
 use steerdns_io::admin::events::EventKind;
 use steerdns_io::load::LoadedConfig;
 use steerdns_io::state::{self, ALERTS_FILE, StoredAlerts};
@@ -65,11 +66,13 @@ const EVAL_INTERVAL: Duration = Duration::from_millis(500);
 /// Delay before alerting restarts after a panic.
 const RESTART_DELAY: Duration = Duration::from_secs(1);
 
-/// The data that alerting needs in addition to the snapshot.
+/// The data that alerting and eviction need in addition to the snapshot.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct AlertInputs {
     /// Receivers and timing.
     pub(crate) config: AlertingConfig,
+    /// The eviction hooks.
+    pub(crate) eviction_hooks: Vec<Arc<EvictionHook>>,
     /// The configured GeoIP databases, with their build dates.
     pub(crate) databases: Vec<DatabaseBuildDate>,
     /// The name of this server.
@@ -92,6 +95,7 @@ impl AlertInputs {
     pub(crate) fn from_config(loaded: &LoadedConfig) -> AlertInputs {
         AlertInputs {
             config: loaded.alerts.clone(),
+            eviction_hooks: loaded.eviction_hooks.clone(),
             databases: loaded.databases.clone(),
             server_name: loaded.server.name(),
             rejected_reload: None,
@@ -153,18 +157,23 @@ pub(crate) async fn supervise_alerting(
     inputs: watch::Receiver<Arc<AlertInputs>>,
 ) {
     let shutdown = context.shutdown.clone();
-    restart_on_panic(|| run_alerting(context.clone(), fleet.clone(), inputs.clone()), shutdown).await;
+    restart_on_panic("alerting", || run_alerting(context.clone(), fleet.clone(), inputs.clone()), shutdown)
+        .await;
 }
 
-/// Runs a task until shutdown. If it panics, starts a new one, which restores its state from disk.
-async fn restart_on_panic<Task>(mut make_task: impl FnMut() -> Task, mut shutdown: watch::Receiver<bool>)
-where
+/// Runs the task called `name` until shutdown. If it panics, starts a new one, which restores its state from
+/// disk.
+pub(crate) async fn restart_on_panic<Task>(
+    name: &str,
+    mut make_task: impl FnMut() -> Task,
+    mut shutdown: watch::Receiver<bool>,
+) where
     Task: Future<Output = ()> + Send + 'static,
 {
     while tokio::spawn(make_task()).await.is_err() {
         tracing::error!(
             target: "steerdns::server::alerting",
-            "the alerting task crashed and will be restarted; this is a bug"
+            "the {name} task crashed and will be restarted; this is a bug"
         );
         tokio::select! {
             () = tokio::time::sleep(RESTART_DELAY) => {}
@@ -390,7 +399,7 @@ mod tests {
             let is_last = count == 3;
             async move { assert!(is_last, "simulated panic") }
         };
-        restart_on_panic(task, shutdown).await;
+        restart_on_panic("alerting", task, shutdown).await;
         assert_eq!(count, 3);
     }
 }

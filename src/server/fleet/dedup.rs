@@ -23,7 +23,7 @@ use steerdns_io::state::PeerIncidents;
 
 /// The delay between two servers' turns. Their alert managers may detect a problem seconds apart, and gossip
 /// adds latency.
-const TURN_INTERVAL: Duration = Duration::from_secs(5);
+pub(super) const TURN_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Ensures that each fleet-wide notification is sent by only one nameserver.
 pub(crate) struct AlertDeduplicator {
@@ -195,7 +195,7 @@ impl AlertDeduplicator {
 impl Fleet {
     /// Returns how many reachable peers get a chance to send an alert notification before this server does.
     /// Servers take turns in name order.
-    fn turn_index(&self) -> u32 {
+    pub(super) fn turn_index(&self) -> u32 {
         let view = lock_ignore_poison(&self.view);
         let earlier_voters = view.quorum.peers.iter().filter(|voter| voter.name < self.signer.name);
         u32::try_from(earlier_voters.count()).unwrap_or(u32::MAX)

@@ -9,6 +9,7 @@
 //! | --- | --- |
 //! | `consistency` | what each server serves, for `/status`, metrics and alerts |
 //! | `dedup` | which server sends an alert |
+//! | `evictions` | which server evicts the clients of a node |
 //! | `keys` | DNSSEC keys |
 //! | `loads` | how much of its capacity each node uses |
 //! | `histories` | peers' histories, fetched for a report |
@@ -20,6 +21,7 @@
 
 mod consistency;
 pub(crate) mod dedup;
+mod evictions;
 pub(crate) mod histories;
 mod inbound;
 mod join_state;

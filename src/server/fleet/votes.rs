@@ -24,7 +24,7 @@ pub(super) const REGION_KEY: &str = "region";
 const ISOLATED_KEY: &str = "doubting";
 
 /// Peers that are seen within this time after startup are assumed to have been running before this server.
-const DISCOVERY_PERIOD: Duration = Duration::from_secs(5);
+pub(super) const DISCOVERY_PERIOD: Duration = Duration::from_secs(5);
 
 /// What this server last published to its fleet, and when it last persisted its state and checked
 /// certificates.

@@ -236,6 +236,7 @@ fn event_to_entry(kind: EventKind, message: &str, details: &Value) -> Option<His
         EventKind::Override
         | EventKind::Verdict
         | EventKind::Reload
+        | EventKind::Eviction
         | EventKind::Certificate
         | EventKind::Lost => None,
     }

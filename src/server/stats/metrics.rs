@@ -53,6 +53,7 @@ impl ServerStats {
         let builtin = self.geo_sources().builtin();
         write_geoip_metrics(&mut text, &lock_ignore_poison(&self.database_ages), builtin);
         self.alerts.write_metrics(&mut text);
+        self.evictions.write_metrics(&mut text);
         self.write_git_metrics(&mut text);
         self.write_query_log_metrics(&mut text);
         self.updates.write_metrics(&mut text);

@@ -1,6 +1,7 @@
 //! Server-wide counters and measurements, for `/metrics` and `/status`.
 
 pub(crate) mod encrypted;
+pub(crate) mod evictions;
 mod metrics;
 pub(crate) mod status;
 pub(crate) mod udp;
@@ -14,6 +15,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::{Duration, Instant};
 
 use self::encrypted::EncryptedStats;
+use self::evictions::EvictionStats;
 use self::udp::UdpStats;
 use self::updates::UpdateStats;
 use self::write_errors::WriteErrorTracker;
@@ -105,6 +107,8 @@ pub struct ServerStats {
     alerts: Arc<ActiveAlerts>,
     /// The progress of `drain` and `down` overrides.
     drain_tracker: Mutex<DrainTracker>,
+    /// Eviction counters.
+    evictions: EvictionStats,
     /// The latest events.
     events: Arc<EventLog>,
     /// dnstap message counters. Only one thread writes this field and the next one.
@@ -166,6 +170,7 @@ impl ServerStats {
             fetches: Default::default(),
             alerts: Arc::default(),
             drain_tracker: Mutex::new(DrainTracker::new(now)),
+            evictions: EvictionStats::default(),
             events: Arc::default(),
             dnstap: Arc::default(),
             query_log: Default::default(),
@@ -182,6 +187,11 @@ impl ServerStats {
     /// Returns how players with Content Steering leave drained nodes, or `None` without an HTTP listener.
     pub(crate) fn steering_drain_timing(&self) -> Option<SteeringDrainTiming> {
         self.encrypted.get()?.steering
+    }
+
+    /// Returns the eviction counters.
+    pub(crate) fn evictions(&self) -> &EvictionStats {
+        &self.evictions
     }
 
     /// Returns the current problems with signed zones.

@@ -101,11 +101,12 @@ fn metrics_page_is_up_to_date() {
             None => without_samples.push(name),
         }
     }
-    // Network paths are evaluated only after a while, no node here has a certificate, no zone is dynamic, and
-    // the fleet has no other server.
+    // Network paths are evaluated only after a while, no node here has a certificate, no zone is dynamic,
+    // there is no eviction hook, and the fleet has no other server.
     let may_be_empty = [
         "steerdns_certificate_expiry_seconds",
         "steerdns_dynamic_records",
+        "steerdns_evictions_total",
         "steerdns_fleet_heard",
         "steerdns_updates_total",
         "steerdns_way_loss_ratio",

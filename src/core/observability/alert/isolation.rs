@@ -25,6 +25,13 @@ pub(super) fn isolation_condition(
     Some(AlertCondition::server_wide(AlertKind::VantageInDoubt, sanitize_line(&summary), since))
 }
 
+/// Returns whether [`isolation_condition`] reports a condition.
+pub(crate) fn may_be_isolated(snapshot: &Snapshot) -> bool {
+    snapshot.isolated_since.is_some()
+        || detect_ambiguous_outage(snapshot).is_some()
+        || detect_isolated_family(snapshot).is_some()
+}
+
 /// Describes for an alert why this server considers itself cut off from the network, and that DNS responses
 /// keep using the health verdicts from before.
 fn describe_isolation(snapshot: &Snapshot) -> String {

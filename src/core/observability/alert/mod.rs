@@ -21,7 +21,7 @@ pub mod file_faults;
 pub mod filter;
 pub mod flapping;
 pub mod git_sync;
-mod isolation;
+pub(crate) mod isolation;
 pub mod large_removal;
 pub mod manager;
 pub mod masked;

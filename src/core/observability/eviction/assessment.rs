@@ -1,0 +1,295 @@
+//! Determines from one snapshot which nodes a hook could evict, and whether their clients have an
+//! alternative.
+
+use std::cell::OnceCell;
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::claim::EvictionKey;
+use super::hook::{EvictionCause, EvictionHook};
+use super::request::{EvictionRequest, MAX_LISTED_SERVICES};
+use crate::authority::plan::{ChoiceKey, Plan, ServiceRoute};
+use crate::authority::snapshot::{ClusterPools, PoolSnapshot, Snapshot, TargetState};
+use crate::dns::wire::name::Name;
+use crate::health::check::leaf_checks;
+use crate::health::quorum::VoteStatus;
+use crate::health::verdict::{DRILL_LAYER, Verdict};
+use crate::observability::alert::condition::sanitize_line;
+use crate::steering::choose::PoolStatus;
+use crate::topology::cluster::{Cluster, ClusterId, OverrideKind};
+
+/// The state of one node for one hook.
+#[derive(Clone, Debug)]
+pub(super) struct EvictionAssessment {
+    /// The longest TTL of the node's services that the hook selects.
+    pub(super) ttl: Duration,
+    /// Whether the hook applies to the node.
+    pub(super) eligibility: EvictionEligibility,
+}
+
+/// Whether a hook applies to a node.
+#[derive(Clone, Debug)]
+pub(super) enum EvictionEligibility {
+    /// The node is in rotation, or is healthy and has no override that removes it.
+    InService,
+    /// The node is out of rotation, but not for one of the hook's causes. This includes a drill, a hold-down
+    /// and an unknown health status.
+    Exempt,
+    /// The node is out of rotation for one of the hook's causes.
+    Eligible(Arc<EvictionRequest>, ClientAlternative),
+}
+
+/// What the clients of a node get if they reconnect, best first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum ClientAlternative {
+    /// Nodes that pass their health checks.
+    Healthy,
+    /// Nodes that are forced up, fail most of their probes, or have not been probed.
+    Unproven,
+    /// Only drained or failed nodes, so responses may contain the node itself.
+    LastResort,
+}
+
+/// Services that make the same choice for every client, in one address family.
+struct EquivalentRoutes<'p> {
+    /// The route of the first service.
+    route: &'p ServiceRoute,
+    /// The longest TTL of the services.
+    ttl_secs: u32,
+    names: Vec<&'p Name>,
+}
+
+/// One cluster, with the services that use it and that a hook selects.
+struct EvictionScope<'s> {
+    snapshot: &'s Snapshot,
+    hook: &'s Arc<EvictionHook>,
+    id: ClusterId,
+    cluster: &'s Cluster,
+    routes: Vec<&'s EquivalentRoutes<'s>>,
+    /// Computed for the first eligible node, because most clusters have none.
+    alternative: OnceCell<ClientAlternative>,
+}
+
+/// Assesses every node that `hook` selects. External targets and nodes from dynamic updates are never
+/// selected.
+pub(super) fn assess_nodes(
+    snapshot: &Snapshot,
+    hook: &Arc<EvictionHook>,
+) -> Vec<(EvictionKey, EvictionAssessment)> {
+    let (plan, filter) = (&*snapshot.plan, &hook.filter);
+    let all_routes = group_routes(plan, &filter.services);
+    let mut routes_by_cluster = vec![Vec::new(); plan.inventory.clusters.len()];
+    for routes in &all_routes {
+        let candidates = plan.maps[usize::from(routes.route.map)].candidates.iter().copied();
+        for id in candidates.chain(routes.route.all_down.fallback_cluster()) {
+            routes_by_cluster[usize::from(id.0)].push(routes);
+        }
+    }
+    let mut assessments = Vec::new();
+    for ((cluster, routes), id) in plan.inventory.clusters.iter().zip(routes_by_cluster).zip(0u16..) {
+        let is_selected = filter.clusters.is_empty() || filter.clusters.contains(&cluster.key);
+        if !is_selected || cluster.target.is_some() || cluster.writer.is_some() {
+            continue;
+        }
+        let Some(ttl_secs) = routes.iter().map(|routes| routes.ttl_secs).max() else { continue };
+        let ttl = Duration::from_secs(ttl_secs.into());
+        let scope = EvictionScope {
+            snapshot,
+            hook,
+            id: ClusterId(id),
+            cluster,
+            routes,
+            alternative: OnceCell::new(),
+        };
+        for node in 0..cluster.nodes.len() {
+            assessments.push((scope.key(node), EvictionAssessment { ttl, eligibility: scope.assess(node) }));
+        }
+    }
+    assessments
+}
+
+/// Groups the routes of the services in `names`, or of all services if that is empty. Omits the names of
+/// single clusters, whose clients cannot be steered.
+fn group_routes<'p>(plan: &'p Plan, names: &[Name]) -> Vec<EquivalentRoutes<'p>> {
+    let mut groups: Vec<EquivalentRoutes<'p>> = Vec::new();
+    let mut indexes: HashMap<ChoiceKey, usize> = HashMap::new();
+    for route in plan.routes.iter().filter(|route| route.is_steering()) {
+        let name = &plan.services[route.service.0 as usize].owner;
+        if !names.is_empty() && !names.contains(name) {
+            continue;
+        }
+        let index = *indexes.entry(plan.choice_key(route)).or_insert_with(|| {
+            groups.push(EquivalentRoutes { route, ttl_secs: 0, names: Vec::new() });
+            groups.len() - 1
+        });
+        let group = &mut groups[index];
+        group.ttl_secs = group.ttl_secs.max(route.ttl_secs);
+        group.names.push(name);
+    }
+    groups
+}
+
+/// Returns the pool of cluster `id` on `route`, in one region's view of all clusters.
+fn pool_in_view<'v>(view: &'v [Arc<ClusterPools>], id: ClusterId, route: &ServiceRoute) -> &'v PoolSnapshot {
+    &view[usize::from(id.0)].pools[usize::from(route.kind)]
+}
+
+/// Returns whether a pool has nodes in rotation that pass their health checks.
+fn has_healthy_nodes(pool: &PoolSnapshot) -> bool {
+    let has_nodes = match pool.pool.status {
+        PoolStatus::Up => true,
+        PoolStatus::BelowMinNodes => pool.slots.iter().any(|slots| *slots > 0),
+        PoolStatus::Unknown | PoolStatus::Drained | PoolStatus::Down | PoolStatus::Withdrawn => false,
+    };
+    has_nodes && !pool.is_forced_up && !pool.is_mostly_failing
+}
+
+/// Returns what the clients with the cluster ranking `list` get on `route`, in one region's view.
+fn alternative_for_list(
+    view: &[Arc<ClusterPools>],
+    route: &ServiceRoute,
+    list: &[ClusterId],
+) -> ClientAlternative {
+    let pools = || list.iter().map(move |id| pool_in_view(view, *id, route));
+    if pools().any(has_healthy_nodes) {
+        return ClientAlternative::Healthy;
+    }
+    let fallback = route.all_down.fallback_cluster().map(|id| pool_in_view(view, id, route));
+    match pools().map(|pool| pool.pool.status).min() {
+        Some(PoolStatus::Up | PoolStatus::BelowMinNodes | PoolStatus::Unknown) => ClientAlternative::Unproven,
+        // Drained nodes take precedence over the fallback cluster.
+        Some(PoolStatus::Down | PoolStatus::Withdrawn) | None if fallback.is_some_and(has_healthy_nodes) => {
+            ClientAlternative::Healthy
+        }
+        _ => ClientAlternative::LastResort,
+    }
+}
+
+impl EvictionScope<'_> {
+    /// Returns the key of the node with index `node`.
+    fn key(&self, node: usize) -> EvictionKey {
+        EvictionKey {
+            hook: Arc::clone(&self.hook.name),
+            cluster: Arc::clone(&self.cluster.key),
+            node: Arc::clone(&self.cluster.nodes[node].key),
+        }
+    }
+
+    /// Returns the cluster's state in the fleet-wide view.
+    fn pools(&self) -> &ClusterPools {
+        &self.snapshot.pools[usize::from(self.id.0)]
+    }
+
+    /// Determines whether the hook applies to the node with index `node`.
+    fn assess(&self, node: usize) -> EvictionEligibility {
+        let node_override = self.pools().overrides.get(node).and_then(Option::as_ref);
+        let is_healthy = || {
+            let mut targets = self.routes.iter().flat_map(|routes| self.targets(node, routes.route));
+            targets.all(|(_, state)| state.is_up())
+        };
+        let is_in_service = self.is_in_rotation(node)
+            || node_override.map_or_else(is_healthy, |active| active.kind == OverrideKind::Up);
+        if is_in_service {
+            return EvictionEligibility::InService;
+        }
+        let by_override = node_override.map(|active| {
+            let is_drain = active.kind == OverrideKind::Drain;
+            (if is_drain { EvictionCause::Drain } else { EvictionCause::Down }, active.reason.to_string())
+        });
+        let by_failure = self.describe_failure(node).map(|reason| (EvictionCause::Down, reason));
+        let mut causes = by_override.into_iter().chain(by_failure);
+        let Some((cause, reason)) = causes.find(|(cause, _)| self.hook.filter.causes.contains(cause)) else {
+            return EvictionEligibility::Exempt;
+        };
+        let names: BTreeSet<&Name> =
+            self.routes.iter().flat_map(|routes| routes.names.iter().copied()).collect();
+        let services = names.into_iter().take(MAX_LISTED_SERVICES);
+        let request = EvictionRequest {
+            key: self.key(node),
+            hook: Arc::clone(self.hook),
+            addresses: self.cluster.nodes[node].addresses.iter().map(|address| address.ip).collect(),
+            cause,
+            reason: sanitize_line(&reason),
+            services: services.map(|name| name.to_string().trim_end_matches('.').to_owned()).collect(),
+        };
+        let alternative = *self.alternative.get_or_init(|| self.worst_alternative());
+        EvictionEligibility::Eligible(Arc::new(request), alternative)
+    }
+
+    /// Returns whether the node gets new clients of any of the services, from any region.
+    fn is_in_rotation(&self, node: usize) -> bool {
+        self.snapshot.all_regional_pools().any(|view| {
+            self.routes.iter().any(|routes| {
+                pool_in_view(view, self.id, routes.route).slots.get(node).is_some_and(|slots| *slots > 0)
+            })
+        })
+    }
+
+    /// Returns the probe targets that decide whether the node is up on `route`, each with its index among the
+    /// cluster's targets.
+    fn targets(&self, node: usize, route: &ServiceRoute) -> Vec<(usize, &TargetState)> {
+        let plan = &*self.snapshot.plan;
+        let check = plan.pool_kinds[usize::from(route.kind)].effective_check(self.cluster);
+        let checks = check.map(|check| leaf_checks(&plan.checks, check)).unwrap_or_default();
+        let targets = self.pools().targets.iter().enumerate().filter(|(_, state)| {
+            let target = &state.target;
+            usize::from(target.node) == node
+                && target.family() == route.family
+                && checks.contains(&target.check)
+        });
+        targets.collect()
+    }
+
+    /// Describes how the node fails. Returns `None` unless each of its addresses fails for each service.
+    fn describe_failure(&self, node: usize) -> Option<String> {
+        let mut first_failure: Option<&TargetState> = None;
+        for routes in &self.routes {
+            let targets = self.targets(node, routes.route);
+            for (_, state) in &targets {
+                let (_, failing) = targets.iter().find(|(index, other)| {
+                    other.target.member == state.target.member && self.is_failing(*index, other)
+                })?;
+                first_failure = first_failure.or(Some(*failing));
+            }
+        }
+        let cause = first_failure?.local_verdict.current_cause();
+        Some(
+            cause.map_or_else(|| "other nameservers report the node as down".to_owned(), ToString::to_string),
+        )
+    }
+
+    /// Returns whether the cluster's target at `index` is down because real probes fail. In a drill or a
+    /// hold-down, a target is down although its clients are served.
+    fn is_failing(&self, index: usize, state: &TargetState) -> bool {
+        let is_drilled = state.local_verdict.current_cause().is_some_and(|cause| cause.layer == DRILL_LAYER);
+        let peers = self.snapshot.quorum.peers.iter();
+        let peer_votes = peers
+            .filter_map(|peer| peer.cluster_votes.get(&self.cluster.key))
+            .filter(|ballot| ballot.votes.len() == self.pools().targets.len())
+            .map(|ballot| ballot.votes[index]);
+        state.effective_verdict == Verdict::Down
+            && !is_drilled
+            && peer_votes.chain([state.vote]).any(|vote| vote.status == VoteStatus::Down)
+    }
+
+    /// Returns the worst alternative of any client that may use this cluster. A policy can restrict some
+    /// clients to a few clusters, so one healthy cluster is not enough.
+    fn worst_alternative(&self) -> ClientAlternative {
+        let (snapshot, mut worst) = (self.snapshot, ClientAlternative::Healthy);
+        for route in self.routes.iter().map(|routes| routes.route) {
+            // After a total outage, responses fail open until the first clusters have waited for the others.
+            if snapshot.recovering.get(usize::from(route.group)) == Some(&true) {
+                return ClientAlternative::LastResort;
+            }
+            let is_fallback = route.all_down.fallback_cluster() == Some(self.id);
+            let lists = &snapshot.plan.maps[usize::from(route.map)].policy_map.lists;
+            for list in lists.iter().filter(|list| is_fallback || list.clusters.contains(&self.id)) {
+                for view in snapshot.all_regional_pools() {
+                    worst = worst.max(alternative_for_list(view, route, &list.clusters));
+                }
+            }
+        }
+        worst
+    }
+}

@@ -1,0 +1,74 @@
+//! Claims: the records by which neither another nameserver nor a later run repeats an eviction.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+/// Identifies the evictions of one node by one hook, across reloads and nameservers.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct EvictionKey {
+    /// The hook's name.
+    pub hook: Arc<str>,
+    /// The cluster's key.
+    pub cluster: Arc<str>,
+    /// The node's key.
+    pub node: Arc<str>,
+}
+
+/// A nameserver's record that an eviction has started. It is withdrawn when the node returns to rotation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EvictionClaim {
+    /// Distinguishes the eviction from earlier ones of the same node. Later evictions have higher IDs.
+    pub id: u64,
+    /// How far the eviction has progressed.
+    pub progress: EvictionProgress,
+}
+
+/// How far an eviction has progressed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum EvictionProgress {
+    /// The hook is running, or will be retried.
+    Running,
+    /// The hook succeeded, on this nameserver or another.
+    Done,
+    /// This nameserver has no attempts left. Another one may still succeed.
+    Failed,
+}
+
+/// The claims of one nameserver.
+pub type EvictionClaims = BTreeMap<EvictionKey, EvictionClaim>;
+
+/// The claims of another nameserver of the fleet.
+#[derive(Clone, Debug)]
+pub struct PeerEvictions {
+    /// The nameserver's name.
+    pub server: Arc<str>,
+    /// Whether the nameserver is reachable. If not, its claims may be out of date.
+    pub is_reachable: bool,
+    /// The claims that it last published.
+    pub claims: Arc<EvictionClaims>,
+}
+
+/// The state of the fleet that evictions depend on. The default describes a standalone nameserver.
+#[derive(Clone, Debug, Default)]
+pub struct FleetEvictions {
+    /// How long this nameserver waits for the ones before it to start an eviction that is due.
+    pub turn_delay: Duration,
+    /// Whether this nameserver has just started, and may not have received all claims yet.
+    pub is_discovering: bool,
+    /// The other nameservers.
+    pub peers: Vec<PeerEvictions>,
+}
+
+impl FleetEvictions {
+    /// Iterates over the other nameservers' claims on `key`.
+    pub(super) fn claims_on<'f>(
+        &'f self,
+        key: &'f EvictionKey,
+    ) -> impl Iterator<Item = (&'f PeerEvictions, EvictionClaim)> {
+        self.peers.iter().filter_map(move |peer| Some((peer, *peer.claims.get(key)?)))
+    }
+}

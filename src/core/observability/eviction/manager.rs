@@ -1,0 +1,405 @@
+//! Decides when each eviction starts, is retried or is canceled.
+//!
+//! An *episode* lasts from a node's removal from rotation until its return, and has at most one successful
+//! eviction per hook in the whole fleet. Nameservers take turns, as they do for notifications: each starts an
+//! eviction only if no other has claimed it by its turn.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use super::assessment::{ClientAlternative, EvictionAssessment, EvictionEligibility, assess_nodes};
+use super::claim::{EvictionClaim, EvictionClaims, EvictionKey, EvictionProgress, FleetEvictions};
+use super::hook::EvictionHook;
+use super::request::EvictionRequest;
+use crate::authority::snapshot::Snapshot;
+use crate::observability::alert::isolation::may_be_isolated;
+
+/// The delay before each retry. A nameserver therefore makes at most four attempts per episode.
+const RETRY_DELAYS: [Duration; 3] = [Duration::from_secs(1), Duration::from_secs(2), Duration::from_secs(5)];
+/// The period that [`EvictionHook::max_per_minute`] applies to.
+const RATE_WINDOW: Duration = Duration::from_secs(60);
+
+/// A step of an eviction, which the caller must report. The caller also runs the attempts.
+#[derive(Clone, Debug, PartialEq)]
+pub struct EvictionEvent {
+    /// The eviction.
+    pub request: Arc<EvictionRequest>,
+    /// What happened.
+    pub step: EvictionStep,
+}
+
+/// What happened to an eviction.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum EvictionStep {
+    /// The hook must run now. Its result goes to [`EvictionManager::finish_attempt`], with this claim ID.
+    Attempt(u64),
+    /// A safeguard postpones the eviction.
+    Postponed(EvictionObstacle),
+    /// An attempt failed with this error, and another one will follow.
+    Retrying(String),
+    /// The hook succeeded.
+    Succeeded,
+    /// The last attempt failed with this error.
+    Failed(String),
+    /// The node returned, or the hook no longer selects it. A running attempt must be stopped.
+    Canceled {
+        /// Whether the hook had already been run in this episode.
+        has_started: bool,
+    },
+    /// The named nameserver has reported the eviction as done.
+    Skipped(Arc<str>),
+}
+
+/// Why an eviction is postponed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum EvictionObstacle {
+    /// Some of the node's clients have no healthy node to go to.
+    NoAlternative,
+    /// This nameserver may be isolated from the network.
+    Isolated,
+    /// The hook has reached its `max_per_minute`.
+    RateLimited,
+}
+
+/// Why an attempt failed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct EvictionError {
+    /// The message for the operator.
+    pub message: String,
+    /// The minimum delay before a retry, or `None` if a retry cannot succeed.
+    pub retry_after: Option<Duration>,
+}
+
+/// Tracks the nodes that eviction hooks select.
+#[derive(Debug, Default)]
+pub struct EvictionManager {
+    /// The snapshot and the hooks that `nodes` reflects.
+    assessed: Option<(Arc<Snapshot>, Vec<Arc<EvictionHook>>)>,
+    /// Whether this nameserver may be isolated, according to that snapshot.
+    is_isolated: bool,
+    nodes: BTreeMap<EvictionKey, EvictionSubject>,
+    /// The previous run's claims, until the nodes have been assessed.
+    restored: EvictionClaims,
+    /// When the fleet's evictions in the last [`RATE_WINDOW`] started, by hook, oldest first.
+    recent_starts: BTreeMap<Arc<str>, VecDeque<Instant>>,
+    /// The ID of this nameserver's latest claim.
+    last_id: u64,
+}
+
+/// One node, as one hook tracks it.
+#[derive(Debug)]
+struct EvictionSubject {
+    assessment: EvictionAssessment,
+    /// Until when resolvers may return the node from their caches, as of the latest assessment.
+    cached_until: Instant,
+    /// The IDs of the peers' claims at the time when the node left rotation. This identifies the claims of
+    /// earlier episodes without comparing clocks.
+    stale_ids: Vec<u64>,
+    /// `None` until the node becomes eligible, and after it has returned.
+    episode: Option<EvictionEpisode>,
+}
+
+/// The state of an episode.
+#[derive(Debug)]
+enum EvictionEpisode {
+    Pending(PendingEviction),
+    Finished(EvictionClaim),
+}
+
+/// An eviction that has not finished.
+#[derive(Debug)]
+struct PendingEviction {
+    request: Arc<EvictionRequest>,
+    phase: EvictionPhase,
+    attempts: usize,
+    /// The obstacle that was last reported.
+    obstacle: Option<EvictionObstacle>,
+    /// The IDs of the peers' claims that have been counted toward the rate limit.
+    counted_ids: Vec<u64>,
+}
+
+/// What a pending eviction is waiting for.
+#[derive(Clone, Copy, Debug)]
+enum EvictionPhase {
+    /// The expiry of cached responses, the end of an obstacle, or a peer's result.
+    Blocked,
+    /// This nameserver's turn. The eviction has been possible since this time.
+    Ready(Instant),
+    /// The result of an attempt under this claim ID.
+    Running(u64),
+    /// The time of the next attempt under this claim ID.
+    Backoff(u64, Instant),
+}
+
+impl EvictionManager {
+    /// Creates a manager with the `restored` claims of the previous run. New claims get IDs above `last_id`,
+    /// which must exceed all earlier ones, as the Unix time in microseconds does.
+    pub fn new(restored: EvictionClaims, last_id: u64) -> EvictionManager {
+        EvictionManager { restored, last_id, ..EvictionManager::default() }
+    }
+
+    /// Advances all evictions to `now`. Call this several times per second.
+    pub fn update(
+        &mut self,
+        snapshot: &Arc<Snapshot>,
+        hooks: &[Arc<EvictionHook>],
+        fleet: &FleetEvictions,
+        now: Instant,
+    ) -> Vec<EvictionEvent> {
+        let mut events = Vec::new();
+        if snapshot.is_warming_up {
+            return events;
+        }
+        let is_current = self.assessed.as_ref().is_some_and(|(last_snapshot, last_hooks)| {
+            Arc::ptr_eq(last_snapshot, snapshot) && last_hooks.as_slice() == hooks
+        });
+        if !is_current {
+            self.reassess(snapshot, hooks, fleet, now, &mut events);
+        }
+        self.recent_starts.retain(|_, starts| {
+            starts.retain(|start| now.saturating_duration_since(*start) < RATE_WINDOW);
+            !starts.is_empty()
+        });
+        for (key, subject) in &mut self.nodes {
+            let Some(EvictionEpisode::Pending(pending)) = &mut subject.episode else { continue };
+            let starts = self.recent_starts.entry(Arc::clone(&key.hook)).or_default();
+            let request = Arc::clone(&pending.request);
+            let peer_claim = pending.follow_peers(fleet, &subject.stale_ids, starts, now);
+            let step = match (pending.phase, peer_claim) {
+                (EvictionPhase::Running(_), _) => None,
+                (_, Some((server, claim))) if claim.progress == EvictionProgress::Done => {
+                    subject.episode = Some(EvictionEpisode::Finished(claim));
+                    Some(EvictionStep::Skipped(server))
+                }
+                (_, peer_claim) => {
+                    let is_due = now >= subject.cached_until + request.hook.delay
+                        && peer_claim.is_none()
+                        && !fleet.is_discovering;
+                    let is_rate_limited = starts.len() >= request.hook.max_per_minute
+                        && !matches!(pending.phase, EvictionPhase::Backoff(..));
+                    match &subject.assessment.eligibility {
+                        EvictionEligibility::InService | EvictionEligibility::Exempt => pending.block(None),
+                        EvictionEligibility::Eligible(_, ClientAlternative::Healthy) => {
+                            if !is_due {
+                                pending.block(None)
+                            } else if self.is_isolated {
+                                pending.block(Some(EvictionObstacle::Isolated))
+                            } else if is_rate_limited {
+                                pending.block(Some(EvictionObstacle::RateLimited))
+                            } else {
+                                pending.proceed(fleet.turn_delay, &mut self.last_id, starts, now)
+                            }
+                        }
+                        EvictionEligibility::Eligible(..) => {
+                            pending.block(Some(EvictionObstacle::NoAlternative))
+                        }
+                    }
+                }
+            };
+            events.extend(step.map(|step| EvictionEvent { request, step }));
+        }
+        events
+    }
+
+    /// Records the result of the attempt that started under the claim `id`. Returns `None` if that eviction
+    /// has been canceled.
+    pub fn finish_attempt(
+        &mut self,
+        key: &EvictionKey,
+        id: u64,
+        result: Result<(), EvictionError>,
+        now: Instant,
+    ) -> Option<EvictionEvent> {
+        let subject = self.nodes.get_mut(key)?;
+        let Some(EvictionEpisode::Pending(pending)) = &mut subject.episode else { return None };
+        if !matches!(pending.phase, EvictionPhase::Running(running) if running == id) {
+            return None;
+        }
+        let request = Arc::clone(&pending.request);
+        let (progress, step) = match result {
+            Ok(()) => (EvictionProgress::Done, EvictionStep::Succeeded),
+            Err(EvictionError { message, retry_after }) => {
+                if let Some((requested, delay)) = retry_after.zip(RETRY_DELAYS.get(pending.attempts - 1)) {
+                    pending.phase = EvictionPhase::Backoff(id, now + requested.max(*delay));
+                    return Some(EvictionEvent { request, step: EvictionStep::Retrying(message) });
+                }
+                (EvictionProgress::Failed, EvictionStep::Failed(message))
+            }
+        };
+        subject.episode = Some(EvictionEpisode::Finished(EvictionClaim { id, progress }));
+        Some(EvictionEvent { request, step })
+    }
+
+    /// Returns this nameserver's claims, for its fleet and for its next run.
+    pub fn claims(&self) -> EvictionClaims {
+        let current = self.nodes.iter().filter_map(|(key, subject)| {
+            let claim = match subject.episode.as_ref()? {
+                EvictionEpisode::Finished(claim) => *claim,
+                EvictionEpisode::Pending(pending) => match pending.phase {
+                    EvictionPhase::Running(id) | EvictionPhase::Backoff(id, _) => {
+                        EvictionClaim { id, progress: EvictionProgress::Running }
+                    }
+                    EvictionPhase::Blocked | EvictionPhase::Ready(_) => return None,
+                },
+            };
+            Some((key.clone(), claim))
+        });
+        current.chain(self.restored.clone()).collect()
+    }
+
+    /// Starts and ends episodes after the snapshot or the hooks have changed.
+    fn reassess(
+        &mut self,
+        snapshot: &Arc<Snapshot>,
+        hooks: &[Arc<EvictionHook>],
+        fleet: &FleetEvictions,
+        now: Instant,
+        events: &mut Vec<EvictionEvent>,
+    ) {
+        let (mut previous, mut restored) =
+            (std::mem::take(&mut self.nodes), std::mem::take(&mut self.restored));
+        for (key, assessment) in hooks.iter().flat_map(|hook| assess_nodes(snapshot, hook)) {
+            let mut subject = previous.remove(&key).unwrap_or_else(|| {
+                // An eviction that a restart interrupted starts again.
+                let claim = restored.remove(&key).filter(|claim| claim.progress != EvictionProgress::Running);
+                EvictionSubject::new(assessment.ttl, claim, now)
+            });
+            let peer_ids = || fleet.claims_on(&key).map(|(_, claim)| claim.id).collect();
+            events.extend(subject.apply_assessment(assessment, peer_ids, now));
+            self.nodes.insert(key, subject);
+        }
+        events.extend(previous.into_values().filter_map(|removed| removed.episode?.cancel()));
+        self.is_isolated = !hooks.is_empty() && may_be_isolated(snapshot);
+        self.assessed = Some((Arc::clone(snapshot), hooks.to_vec()));
+    }
+}
+
+impl EvictionSubject {
+    /// Starts to track a node, with the claim of the previous run, if any. The node may have left rotation
+    /// just now or long ago, so it may be cached for `ttl`, and no peer's claim counts as stale.
+    fn new(ttl: Duration, claim: Option<EvictionClaim>, now: Instant) -> EvictionSubject {
+        EvictionSubject {
+            assessment: EvictionAssessment { ttl, eligibility: EvictionEligibility::Exempt },
+            cached_until: now + ttl,
+            stale_ids: Vec::new(),
+            episode: claim.map(EvictionEpisode::Finished),
+        }
+    }
+
+    /// Replaces the assessment, and starts or ends the episode accordingly. `peer_ids` returns the IDs of the
+    /// peers' current claims on the node. Returns an event if a pending eviction is canceled.
+    fn apply_assessment(
+        &mut self,
+        assessment: EvictionAssessment,
+        peer_ids: impl Fn() -> Vec<u64>,
+        now: Instant,
+    ) -> Option<EvictionEvent> {
+        let last = std::mem::replace(&mut self.assessment, assessment);
+        if !matches!(last.eligibility, EvictionEligibility::Eligible(_, ClientAlternative::Healthy)) {
+            // Responses may have contained the node until now, with the TTL from before any reload.
+            self.cached_until = self.cached_until.max(now + last.ttl);
+        }
+        if matches!(self.assessment.eligibility, EvictionEligibility::InService) {
+            return self.episode.take()?.cancel();
+        }
+        if matches!(last.eligibility, EvictionEligibility::InService) {
+            self.stale_ids = peer_ids();
+        }
+        let EvictionEligibility::Eligible(request, alternative) = &self.assessment.eligibility else {
+            return None;
+        };
+        match &mut self.episode {
+            Some(EvictionEpisode::Pending(pending)) => pending.request = Arc::clone(request),
+            // A node that is served as a last resort gets new clients, which need a new eviction.
+            Some(EvictionEpisode::Finished(_)) if *alternative == ClientAlternative::LastResort => {
+                self.stale_ids = peer_ids();
+                self.episode = Some(EvictionEpisode::new(request));
+            }
+            Some(EvictionEpisode::Finished(_)) => {}
+            None => self.episode = Some(EvictionEpisode::new(request)),
+        }
+        None
+    }
+}
+
+impl EvictionEpisode {
+    /// Starts an episode whose eviction is pending.
+    fn new(request: &Arc<EvictionRequest>) -> EvictionEpisode {
+        EvictionEpisode::Pending(PendingEviction {
+            request: Arc::clone(request),
+            phase: EvictionPhase::Blocked,
+            attempts: 0,
+            obstacle: None,
+            counted_ids: Vec::new(),
+        })
+    }
+
+    /// Ends the episode. Returns an event if its eviction had not finished.
+    fn cancel(self) -> Option<EvictionEvent> {
+        let EvictionEpisode::Pending(PendingEviction { request, attempts, .. }) = self else { return None };
+        Some(EvictionEvent { request, step: EvictionStep::Canceled { has_started: attempts > 0 } })
+    }
+}
+
+impl PendingEviction {
+    /// Adds the evictions that peers have started in this episode to `starts`. Returns a reachable peer's
+    /// claim that is done, or else one that is running, with the peer's name.
+    fn follow_peers(
+        &mut self,
+        fleet: &FleetEvictions,
+        stale_ids: &[u64],
+        starts: &mut VecDeque<Instant>,
+        now: Instant,
+    ) -> Option<(Arc<str>, EvictionClaim)> {
+        let mut found = None;
+        for (peer, claim) in fleet.claims_on(&self.request.key) {
+            if !peer.is_reachable || stale_ids.contains(&claim.id) {
+                continue;
+            }
+            if !self.counted_ids.contains(&claim.id) {
+                self.counted_ids.push(claim.id);
+                starts.push_back(now);
+            }
+            match claim.progress {
+                EvictionProgress::Done => return Some((Arc::clone(&peer.server), claim)),
+                EvictionProgress::Running => found = Some((Arc::clone(&peer.server), claim)),
+                EvictionProgress::Failed => {}
+            }
+        }
+        found
+    }
+
+    /// Makes the eviction wait, and gives up its claim and its turn. Returns a step if `obstacle` is new.
+    fn block(&mut self, obstacle: Option<EvictionObstacle>) -> Option<EvictionStep> {
+        self.phase = EvictionPhase::Blocked;
+        let obstacle = obstacle?;
+        (self.obstacle.replace(obstacle) != Some(obstacle)).then_some(EvictionStep::Postponed(obstacle))
+    }
+
+    /// Starts an attempt once this nameserver's turn has come or the backoff has ended. A new claim gets the
+    /// ID after `last_id`, and is added to `starts`.
+    fn proceed(
+        &mut self,
+        turn_delay: Duration,
+        last_id: &mut u64,
+        starts: &mut VecDeque<Instant>,
+        now: Instant,
+    ) -> Option<EvictionStep> {
+        if matches!(self.phase, EvictionPhase::Blocked) {
+            self.phase = EvictionPhase::Ready(now);
+        }
+        let id = match self.phase {
+            EvictionPhase::Ready(since) if now >= since + turn_delay => {
+                starts.push_back(now);
+                *last_id += 1;
+                *last_id
+            }
+            EvictionPhase::Backoff(id, retry_at) if now >= retry_at => id,
+            _ => return None,
+        };
+        self.phase = EvictionPhase::Running(id);
+        self.attempts += 1;
+        Some(EvictionStep::Attempt(id))
+    }
+}

@@ -1,0 +1,16 @@
+//! Eviction: decides when to run the hooks that disconnect the clients of a drained or failed node. This
+//! module does no I/O.
+//!
+//! Like alerts, evictions are derived from state, not from events, so it does not matter what removed a node
+//! from rotation: a command, a schedule, a reload or the votes of a fleet.
+//!
+//! ```text
+//! Snapshot, hooks --assessment--> state of each node --> EvictionManager --> attempts, and events to report
+//! claims of the other nameservers ------------------------/           \--> claims --> fleet, state file
+//! ```
+
+mod assessment;
+pub mod claim;
+pub mod hook;
+pub mod manager;
+pub mod request;

@@ -1,0 +1,173 @@
+//! The eviction task: runs the hooks that the [`EvictionManager`] reports as due.
+//!
+//! ```text
+//! SnapshotCell, hooks, peers' claims --> EvictionManager <--> attempts (io/notifier)
+//!                                              |--> claims: fleet, state file
+//!                                              \--> steps: log, events, audit log, metrics
+//! ```
+#![allow(clippy::disallowed_methods, reason = "I/O layer: reads the clock")]
+
+mod report;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use tokio::sync::watch;
+use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::MissedTickBehavior;
+
+use self::report::report_event;
+use crate::alerts::{AlertInputs, restart_on_panic, unix_now};
+use crate::context::ServerContext;
+use crate::fleet::FleetHandle;
+use steerdns_core::observability::eviction::claim::{EvictionClaims, EvictionKey};
+use steerdns_core::observability::eviction::manager::{
+    EvictionError, EvictionEvent, EvictionManager, EvictionStep,
+};
+use steerdns_core::observability::eviction::request::EvictionRequest;
+use steerdns_io::notifier::{self, DeliveryError};
+use steerdns_io::state::{self, EVICTIONS_FILE};
+
+/// How often evictions are evaluated. Viewers of a frozen node wait up to twice this long in addition to the
+/// TTL.
+const EVAL_INTERVAL: Duration = Duration::from_millis(125);
+
+/// The result of running a hook once.
+struct FinishedAttempt {
+    key: EvictionKey,
+    claim_id: u64,
+    result: Result<(), EvictionError>,
+}
+
+/// The state of the eviction task.
+struct EvictionRunner {
+    context: ServerContext,
+    fleet: FleetHandle,
+    manager: EvictionManager,
+    /// The hooks that are running. Dropping the set stops them.
+    attempts: JoinSet<FinishedAttempt>,
+    /// Stops the running attempt of each eviction.
+    abort_handles: BTreeMap<EvictionKey, AbortHandle>,
+    /// The claims in the state file.
+    persisted: EvictionClaims,
+    /// The claims that the fleet has, or `None` if this run has published none.
+    published: Option<EvictionClaims>,
+}
+
+/// Runs eviction hooks until shutdown, restarting the task after a panic.
+pub(crate) async fn supervise_eviction(
+    context: ServerContext,
+    fleet: FleetHandle,
+    inputs: watch::Receiver<Arc<AlertInputs>>,
+) {
+    let shutdown = context.shutdown.clone();
+    restart_on_panic("eviction", || run_eviction(context.clone(), fleet.clone(), inputs.clone()), shutdown)
+        .await;
+}
+
+/// Evaluates evictions periodically and after each attempt, until shutdown.
+async fn run_eviction(
+    context: ServerContext,
+    fleet: FleetHandle,
+    inputs_rx: watch::Receiver<Arc<AlertInputs>>,
+) {
+    let mut shutdown = context.shutdown.clone();
+    let mut runner = EvictionRunner::new(context, fleet);
+    let mut tick = tokio::time::interval(EVAL_INTERVAL);
+    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        let finished = tokio::select! {
+            _ = tick.tick() => None,
+            Some(joined) = runner.attempts.join_next() => joined.ok(),
+            _ = shutdown.wait_for(|shutdown| *shutdown) => return,
+        };
+        let inputs = Arc::clone(&inputs_rx.borrow());
+        if inputs.eviction_hooks.is_empty() {
+            runner.evaluate(&inputs, finished);
+        } else {
+            // Assessing thousands of nodes must not delay the runtime's other tasks.
+            tokio::task::block_in_place(|| runner.evaluate(&inputs, finished));
+        }
+    }
+}
+
+impl EvictionRunner {
+    /// Creates the task's state, with the claims of the previous run.
+    fn new(context: ServerContext, fleet: FleetHandle) -> EvictionRunner {
+        let persisted = state::read_evictions(&context.state_dir).unwrap_or_else(|error| {
+            tracing::warn!(target: "steerdns::server::eviction", "{error}");
+            EvictionClaims::new()
+        });
+        let now_us = u64::try_from(unix_now().as_micros()).unwrap_or_default();
+        EvictionRunner {
+            context,
+            fleet,
+            manager: EvictionManager::new(persisted.clone(), now_us),
+            attempts: JoinSet::new(),
+            abort_handles: BTreeMap::new(),
+            persisted,
+            published: None,
+        }
+    }
+
+    /// Records the result of an attempt, if there is one, and carries out the steps that are due.
+    fn evaluate(&mut self, inputs: &AlertInputs, finished: Option<FinishedAttempt>) {
+        let snapshot = arc_swap::Guard::into_inner(self.context.snapshot_cell.load());
+        let fleet = self.fleet.get().map(|fleet| fleet.evictions()).unwrap_or_default();
+        let now = Instant::now();
+        let mut events = Vec::new();
+        if let Some(FinishedAttempt { key, claim_id, result }) = finished {
+            events.extend(self.manager.finish_attempt(&key, claim_id, result, now));
+        }
+        events.extend(self.manager.update(&snapshot, &inputs.eviction_hooks, &fleet, now));
+        self.share_claims();
+        for hook in &inputs.eviction_hooks {
+            self.context.stats.evictions().register_hook(&hook.name);
+        }
+        for event in &events {
+            let EvictionEvent { request, step } = event;
+            // Every step either follows the end of an attempt or cancels it.
+            if let Some(previous) = self.abort_handles.remove(&request.key) {
+                previous.abort();
+            }
+            if let EvictionStep::Attempt(claim_id) = step {
+                let attempt = run_hook(Arc::clone(request), *claim_id, Arc::clone(&inputs.server_name));
+                self.abort_handles.insert(request.key.clone(), self.attempts.spawn(attempt));
+            }
+            report_event(&self.context, event);
+        }
+    }
+
+    /// Publishes this server's claims to its fleet and its state file, if they have changed.
+    fn share_claims(&mut self) {
+        let claims = self.manager.claims();
+        if let Some(fleet) = self.fleet.get()
+            && self.published.as_ref() != Some(&claims)
+        {
+            fleet.publish_evictions(&claims);
+            self.published = Some(claims.clone());
+        }
+        if claims != self.persisted {
+            self.persisted = claims.clone();
+            let state_dir = self.context.state_dir.clone();
+            self.context.state_writer.enqueue(EVICTIONS_FILE, move || {
+                state::write_evictions(&state_dir, &claims).map_err(|error| error.to_string())
+            });
+        }
+    }
+}
+
+/// Runs the hook of `request` once. `server` is the name of this nameserver.
+async fn run_hook(request: Arc<EvictionRequest>, claim_id: u64, server: Arc<str>) -> FinishedAttempt {
+    let body = request.render_body(&server);
+    let result = notifier::deliver_body(&request.hook.delivery, body).await.map_err(|error| {
+        let retry_after = match &error {
+            DeliveryError::Transient(_) | DeliveryError::Ambiguous(_) => Some(Duration::ZERO),
+            DeliveryError::RetryAfter(_, delay) => Some(*delay),
+            DeliveryError::Permanent(_) => None,
+        };
+        EvictionError { message: error.to_string(), retry_after }
+    });
+    FinishedAttempt { key: request.key.clone(), claim_id, result }
+}

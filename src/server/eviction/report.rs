@@ -1,0 +1,81 @@
+//! Reports the steps of evictions in the log, the event stream, the audit log and the metrics.
+
+use std::sync::Arc;
+
+use serde_json::json;
+
+use crate::alerts::unix_now;
+use crate::context::ServerContext;
+use crate::stats::evictions::EvictionOutcome;
+use steerdns_core::observability::eviction::claim::EvictionKey;
+use steerdns_core::observability::eviction::manager::{EvictionEvent, EvictionObstacle, EvictionStep};
+use steerdns_io::admin::backend::AuditActor;
+use steerdns_io::admin::events::EventKind;
+
+/// Logs a step and adds it to the event stream. Counts an eviction that has ended, and audits it if its hook
+/// was run.
+pub(super) fn report_event(context: &ServerContext, event: &EvictionEvent) {
+    let EvictionKey { hook, cluster, node } = &event.request.key;
+    let (step, message) = describe_event(event);
+    match event.step {
+        EvictionStep::Failed(_) => {
+            tracing::error!(target: "steerdns::server::eviction", %hook, %cluster, %node, "{message}");
+        }
+        EvictionStep::Postponed(_) | EvictionStep::Retrying(_) => {
+            tracing::warn!(target: "steerdns::server::eviction", %hook, %cluster, %node, "{message}");
+        }
+        _ => {
+            tracing::info!(target: "steerdns::server::eviction", %hook, %cluster, %node, "{message}");
+        }
+    }
+    let subject = json!({
+        "hook": &**hook, "cluster": &**cluster, "node": &**node, "cause": event.request.cause.keyword(),
+    });
+    let mut details = subject.clone();
+    details["step"] = json!(step);
+    context.stats.events().publish(unix_now(), EventKind::Eviction, &message, details);
+    let (outcome, result) = match event.step {
+        EvictionStep::Succeeded => (EvictionOutcome::Succeeded, Some(Ok(message))),
+        EvictionStep::Failed(_) => (EvictionOutcome::Failed, Some(Err(message))),
+        EvictionStep::Canceled { has_started } => {
+            (EvictionOutcome::Canceled, has_started.then_some(Err(message)))
+        }
+        _ => return,
+    };
+    context.stats.evictions().record(hook, outcome);
+    if let Some(result) = result {
+        let audit_log = Arc::clone(&context.audit_log);
+        tokio::task::spawn_blocking(move || {
+            audit_log.record_blocking("evict", &AuditActor::system("eviction"), &subject, &result);
+        });
+    }
+}
+
+/// Returns the name of the step in the event stream, and a message that describes it.
+fn describe_event(EvictionEvent { request, step }: &EvictionEvent) -> (&'static str, String) {
+    let EvictionKey { hook, cluster, node } = &request.key;
+    let clients = format!("the clients of {cluster}/{node} (hook {hook}, cause {})", request.cause.keyword());
+    match step {
+        EvictionStep::Attempt(_) => ("started", format!("evicting {clients}")),
+        EvictionStep::Postponed(obstacle) => {
+            let reason = match obstacle {
+                EvictionObstacle::NoAlternative => "some clients have no healthy alternative",
+                EvictionObstacle::Isolated => "this nameserver may be isolated from the network",
+                EvictionObstacle::RateLimited => "the hook has reached its `max_per_minute`",
+            };
+            ("postponed", format!("postponed evicting {clients} because {reason}"))
+        }
+        EvictionStep::Retrying(error) => {
+            ("retrying", format!("failed to evict {clients} and will retry: {error}"))
+        }
+        EvictionStep::Succeeded => ("succeeded", format!("evicted {clients}")),
+        EvictionStep::Failed(error) => ("failed", format!("failed to evict {clients}: {error}")),
+        EvictionStep::Canceled { .. } => (
+            "canceled",
+            format!("canceled evicting {clients} because the node returned or the configuration changed"),
+        ),
+        EvictionStep::Skipped(server) => {
+            ("skipped", format!("skipped evicting {clients} because nameserver {server} reported it as done"))
+        }
+    }
+}

@@ -1,0 +1,41 @@
+//! Exchanges eviction claims with the fleet, so that only one nameserver evicts the clients of a node. The
+//! servers take the same turns as for [notifications](super::dedup).
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+
+use super::Fleet;
+use super::dedup::TURN_INTERVAL;
+use super::votes::DISCOVERY_PERIOD;
+use steerdns_core::base::lock::lock_ignore_poison;
+use steerdns_core::observability::eviction::claim::{EvictionClaims, FleetEvictions, PeerEvictions};
+use steerdns_io::fleet::gossip::GossipPriority;
+use steerdns_io::fleet::member_state::EVICTIONS_KEY;
+
+/// The maximum number of claims that a server publishes, so that they fit into one gossip value. Older ones
+/// are omitted; the peers that were running at the time have recorded them.
+const MAX_PUBLISHED_CLAIMS: usize = 1024;
+
+impl Fleet {
+    /// Returns this server's turn and the eviction claims of its peers.
+    pub(crate) fn evictions(&self) -> FleetEvictions {
+        let (turn_delay, is_reachable) = (TURN_INTERVAL * self.turn_index(), self.reachability_check());
+        let view = lock_ignore_poison(&self.view);
+        let peers = view.members.iter().map(|(name, member)| PeerEvictions {
+            server: Arc::clone(name),
+            is_reachable: is_reachable(name, member),
+            claims: Arc::clone(&member.state.evictions),
+        });
+        let peers = peers.collect();
+        FleetEvictions { turn_delay, is_discovering: self.started_at.elapsed() < DISCOVERY_PERIOD, peers }
+    }
+
+    /// Gossips this server's eviction claims if they have changed.
+    pub(crate) fn publish_evictions(&self, claims: &EvictionClaims) {
+        let mut newest: Vec<_> = claims.iter().collect();
+        newest.sort_by_key(|(_, claim)| Reverse(claim.id));
+        newest.truncate(MAX_PUBLISHED_CLAIMS);
+        let value = serde_json::to_string(&newest).unwrap_or_default();
+        self.publish_if_changed(EVICTIONS_KEY, &value, GossipPriority::Immediate);
+    }
+}

@@ -1,0 +1,52 @@
+//! Counts evictions for `/metrics`.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+
+use steerdns_core::base::lock::lock_ignore_poison;
+use steerdns_core::base::metrics::{Exposition, MetricKind};
+
+/// How an eviction ended on this nameserver.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum EvictionOutcome {
+    /// The hook succeeded.
+    Succeeded,
+    /// The last attempt failed.
+    Failed,
+    /// The node returned first.
+    Canceled,
+}
+
+/// The label of each [`EvictionOutcome`], in the same order.
+const OUTCOME_LABELS: [&str; 3] = ["succeeded", "failed", "canceled"];
+
+/// The number of evictions by hook and outcome. Entries are never removed, so that a reload loses no counts;
+/// operators configure few hooks.
+#[derive(Debug, Default)]
+pub(crate) struct EvictionStats(Mutex<BTreeMap<Arc<str>, [u64; 3]>>);
+
+impl EvictionStats {
+    /// Exports the counters of `hook` even while they are zero, so that its first eviction shows as an
+    /// increase.
+    pub(crate) fn register_hook(&self, hook: &Arc<str>) {
+        lock_ignore_poison(&self.0).entry(Arc::clone(hook)).or_default();
+    }
+
+    /// Counts one eviction.
+    pub(crate) fn record(&self, hook: &Arc<str>, outcome: EvictionOutcome) {
+        lock_ignore_poison(&self.0).entry(Arc::clone(hook)).or_default()[outcome as usize] += 1;
+    }
+
+    /// Writes the counters.
+    pub(super) fn write_metrics(&self, text: &mut Exposition) {
+        let help = "Total number of evictions on this nameserver, by `hook` and `outcome`: `succeeded`, \
+                    `failed` after all attempts, or `canceled` because the node returned.";
+        let mut evictions = text.family("steerdns_evictions_total", MetricKind::Counter, help);
+        let by_hook = lock_ignore_poison(&self.0);
+        for (hook, counts) in by_hook.iter() {
+            for (outcome, count) in OUTCOME_LABELS.into_iter().zip(counts) {
+                evictions.add_sample(&[("hook", &**hook), ("outcome", outcome)], *count);
+            }
+        }
+    }
+}

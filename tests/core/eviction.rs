@@ -1,0 +1,416 @@
+//! Tests when eviction hooks run, on one nameserver and in a fleet, in virtual time.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use crate::support::config_dir::ConfigDir;
+use crate::support::sim_server::{MemoryFiles, SimServer};
+use steerdns_config::diagnostic::Severity;
+use steerdns_core::health::verdict::{DRILL_LAYER, FailureCause, ProbeResult, Verdict};
+use steerdns_core::observability::eviction::claim::{EvictionClaims, FleetEvictions, PeerEvictions};
+use steerdns_core::observability::eviction::hook::{EvictionCause, EvictionHook};
+use steerdns_core::observability::eviction::manager::{
+    EvictionError, EvictionEvent, EvictionManager, EvictionObstacle, EvictionStep,
+};
+
+const HOOK: &str = "[evict.edges]\nkind = \"exec\"\ncommand = [\"/bin/true\"]\n";
+const CLUSTERS: &str = r#"
+[check.edge]
+kind = "tcp"
+port = 80
+interval = "100ms"
+timeout = "1s"
+fall = 3
+rise = 3
+[check.stream]
+kind = "tcp"
+port = 81
+interval = "100ms"
+timeout = "1s"
+fall = 3
+rise = 3
+[policy.everywhere]
+[policy.licensed]
+[[policy.licensed.rule]]
+from = { prefix = ["30.8.0.0/16"] }
+only = ["fra"]
+[cluster.sin]
+place = [1.35, 103.82]
+check = "edge"
+node = { sin-1 = ["192.0.2.11"], sin-2 = ["192.0.2.12"], sin-3 = ["192.0.2.13"] }
+[cluster.fra]
+place = [50.11, 8.68]
+check = "edge"
+node = { fra-1 = ["192.0.2.21"] }
+"#;
+/// A service whose nodes are evicted after 6 s: its TTL, and the default `delay`.
+const PLAY: &str = "[service.play]\npolicy = \"everywhere\"\nttl = \"5s\"\n";
+const STEP: Duration = Duration::from_millis(250);
+const TURN_INTERVAL: Duration = Duration::from_secs(5);
+
+/// One nameserver of a simulated fleet.
+#[derive(Default)]
+struct EvictingServer {
+    manager: EvictionManager,
+    is_stopped: bool,
+    /// The error of each attempt, or `None` if its attempts succeed.
+    error: Option<EvictionError>,
+}
+
+/// Nameservers that share one view of the nodes, and exchange their claims without delay.
+struct EvictionSim {
+    sim: SimServer,
+    hooks: Vec<Arc<EvictionHook>>,
+    servers: Vec<EvictingServer>,
+    /// The events of the last run.
+    events: Vec<EvictionEvent>,
+}
+
+fn config_files(hooks: &str, services: &str) -> MemoryFiles {
+    let mut files = MemoryFiles::default();
+    let server = "listen = [\"127.0.0.1:0\"]\n[geoip]\ndatabases = [\"countries.mmdb\"]\n";
+    files.insert("steerdns.toml", &format!("{server}{hooks}"));
+    files.insert("zones/clusters.toml", CLUSTERS);
+    files.insert("zones/live.example.com.toml", services);
+    let zone = "$TTL 1h\n@ SOA ns1 hostmaster.example.com. 1 1h 15m 2w 5m\n@ NS ns1\nns1 A 192.0.2.53\n";
+    files.insert("zones/live.example.com.zone", zone);
+    files
+}
+
+fn transient_error() -> Option<EvictionError> {
+    Some(EvictionError { message: "refused".into(), retry_after: Some(Duration::ZERO) })
+}
+
+impl EvictionSim {
+    /// Starts `count` nameservers with all nodes up. `settings` is appended to the hook.
+    fn start(count: u64, settings: &str, services: &str) -> EvictionSim {
+        let files = config_files(&format!("{HOOK}{settings}"), services);
+        let mut sim = SimServer::start(&files).unwrap();
+        sim.bring_all_up();
+        let new_server = |index: u64| EvictingServer {
+            manager: EvictionManager::new(EvictionClaims::new(), index * 1000),
+            ..EvictingServer::default()
+        };
+        let (hooks, servers) = (files.load().unwrap().eviction_hooks, (0..count).map(new_server).collect());
+        let mut fleet = EvictionSim { sim, hooks, servers, events: Vec::new() };
+        assert_eq!(fleet.run_for(10), [""; 0]);
+        fleet
+    }
+
+    fn apply_override(&mut self, action: &str, target: &str) {
+        self.sim.apply_override(action, target, None).unwrap();
+    }
+
+    /// Fails the probes of the selected nodes, under one check or all, until they are down.
+    fn fail(&mut self, selector: &str, check: Option<&str>, cause: FailureCause) {
+        let result = ProbeResult::Failed(cause);
+        for target in self.sim.select_targets(selector, check) {
+            for _ in 0..target.spec.check.fall {
+                self.sim.record_result(&target, result.clone(), self.sim.now + Duration::from_secs(3));
+            }
+        }
+    }
+
+    fn freeze(&mut self, selector: &str, check: Option<&str>) {
+        self.fail(selector, check, FailureCause::new("playlist", "has not advanced"));
+    }
+
+    /// Returns what the nameserver at `index` has received from the others.
+    fn fleet_seen_by(&self, index: usize) -> FleetEvictions {
+        let others = self.servers.iter().enumerate().filter(|(other, _)| *other != index);
+        let peers = others.map(|(other, server)| PeerEvictions {
+            server: format!("ns{}", other + 1).into(),
+            is_reachable: !server.is_stopped,
+            claims: Arc::new(server.manager.claims()),
+        });
+        let turn = self.servers[..index].iter().filter(|server| !server.is_stopped).count();
+        FleetEvictions {
+            turn_delay: TURN_INTERVAL * turn as u32,
+            is_discovering: false,
+            peers: peers.collect(),
+        }
+    }
+
+    /// Advances time, and returns the attempts, such as `6s ns1 sin-1`.
+    fn run_for(&mut self, seconds: u64) -> Vec<String> {
+        let (start, mut attempts) = (self.sim.now, Vec::new());
+        self.events.clear();
+        while self.sim.now < start + Duration::from_secs(seconds) {
+            let (snapshot, now) = (Arc::new(self.sim.snapshot.clone()), self.sim.now);
+            for index in 0..self.servers.len() {
+                let fleet = self.fleet_seen_by(index);
+                let server = &mut self.servers[index];
+                if server.is_stopped {
+                    continue;
+                }
+                for event in server.manager.update(&snapshot, &self.hooks, &fleet, now) {
+                    let key = &event.request.key;
+                    let mut outcome = None;
+                    if let EvictionStep::Attempt(id) = event.step {
+                        attempts.push(format!("{:?} ns{} {}", now - start, index + 1, key.node));
+                        let result = server.error.clone().map_or(Ok(()), Err);
+                        outcome = server.manager.finish_attempt(key, id, result, now);
+                    }
+                    self.events.push(event);
+                    self.events.extend(outcome);
+                }
+            }
+            self.sim.advance(STEP);
+        }
+        attempts
+    }
+
+    /// Returns the steps of the last run.
+    fn steps(&self) -> Vec<EvictionStep> {
+        self.events.iter().map(|event| event.step.clone()).collect()
+    }
+
+    /// Restarts the nameserver at `index` with the claims in its state file.
+    fn restart(&mut self, index: usize) {
+        let server = &mut self.servers[index];
+        server.manager = EvictionManager::new(server.manager.claims(), 100_000 + index as u64 * 1000);
+        server.is_stopped = false;
+    }
+}
+
+#[test]
+fn drained_node_is_evicted_once_per_episode_after_its_longest_ttl() {
+    let services = format!("{PLAY}[service.ingest]\npolicy = \"everywhere\"\nttl = \"20s\"\n");
+    let mut fleet = EvictionSim::start(1, "", &services);
+    for _ in 0..2 {
+        fleet.apply_override("drain", "sin/sin-1");
+        assert_eq!(fleet.run_for(90), ["21s ns1 sin-1"]);
+        assert_eq!(fleet.steps().last(), Some(&EvictionStep::Succeeded));
+        assert_eq!(fleet.events[0].request.cause, EvictionCause::Drain);
+        fleet.apply_override("clear", "sin/sin-1");
+        assert_eq!(fleet.run_for(1), [""; 0]);
+        assert_eq!(fleet.servers[0].manager.claims(), EvictionClaims::new());
+    }
+}
+
+#[test]
+fn scheduled_drain_evicts_after_it_starts() {
+    let mut fleet = EvictionSim::start(1, "delay = \"3s\"\n", PLAY);
+    fleet.sim.schedule_override("drain", "sin/sin-1", Some(Duration::from_secs(30)), None).unwrap();
+    assert_eq!(fleet.run_for(60), ["38s ns1 sin-1"]);
+}
+
+#[test]
+fn reload_that_shortens_the_ttl_does_not_shorten_the_wait() {
+    let mut fleet = EvictionSim::start(1, "", &PLAY.replace("5s", "30s"));
+    fleet.sim.reload(&config_files(HOOK, PLAY)).unwrap();
+    assert_eq!(fleet.run_for(10), [""; 0]);
+    fleet.apply_override("drain", "sin/sin-1");
+    assert_eq!(fleet.run_for(60), ["21s ns1 sin-1"]);
+}
+
+#[test]
+fn frozen_node_is_evicted_and_its_text_stays_text_in_the_body() {
+    let mut fleet = EvictionSim::start(1, "", PLAY);
+    fleet.fail("sin/sin-2", None, FailureCause::new("body", "found \"stale\" in {{node}}\\"));
+    assert_eq!(fleet.run_for(10), ["6s ns1 sin-2"]);
+    let body: Value = serde_json::from_str(&fleet.events[0].request.render_body("ns1")).unwrap();
+    let expected = json!({
+        "version": 1, "hook": "edges", "cluster": "sin", "node": "sin-2", "address": "192.0.2.12",
+        "addresses": ["192.0.2.12"], "cause": "down", "reason": "body: found \"stale\" in {{node}}\\",
+        "services": ["play.live.example.com"], "server": "ns1",
+    });
+    assert_eq!(body, expected);
+}
+
+#[test]
+fn eviction_is_canceled_if_the_node_returns() {
+    let mut fleet = EvictionSim::start(1, "", PLAY);
+    fleet.freeze("sin/sin-1", None);
+    assert_eq!(fleet.run_for(4), [""; 0]);
+    fleet.sim.bring_all_up();
+    assert_eq!(fleet.run_for(30), [""; 0]);
+    assert_eq!(fleet.steps(), [EvictionStep::Canceled { has_started: false }]);
+
+    // Retries are canceled too.
+    fleet.servers[0].error = transient_error();
+    fleet.apply_override("drain", "sin/sin-2");
+    assert_eq!(fleet.run_for(7), ["6s ns1 sin-2"]);
+    fleet.apply_override("clear", "sin/sin-2");
+    assert_eq!(fleet.run_for(30), [""; 0]);
+    assert_eq!(fleet.steps(), [EvictionStep::Canceled { has_started: true }]);
+}
+
+#[test]
+fn hook_runs_only_for_its_causes_and_clusters() {
+    for (settings, expected) in [
+        ("", &["6s ns1 fra-1", "6s ns1 sin-1", "6s ns1 sin-2"][..]),
+        ("causes = [\"drain\"]\n", &["6s ns1 sin-1"]),
+        ("causes = [\"down\"]\n", &["6s ns1 fra-1", "6s ns1 sin-2"]),
+        ("clusters = [\"fra\"]\n", &["6s ns1 fra-1"]),
+    ] {
+        let mut fleet = EvictionSim::start(1, settings, PLAY);
+        fleet.apply_override("drain", "sin/sin-1");
+        fleet.freeze("sin/sin-2", None);
+        fleet.apply_override("hold-down", "fra");
+        assert_eq!(fleet.run_for(10), expected, "{settings}");
+    }
+}
+
+#[test]
+fn node_in_rotation_for_another_service_is_evicted_only_by_a_hook_that_excludes_it() {
+    let services = format!("{PLAY}check = \"stream\"\n[service.ingest]\npolicy = \"everywhere\"\n");
+    for (settings, expected) in
+        [("", &[][..]), ("services = [\"play.live.example.com\"]\n", &["6s ns1 sin-1"])]
+    {
+        let mut fleet = EvictionSim::start(1, settings, &services);
+        fleet.freeze("sin/sin-1", Some("stream"));
+        assert_eq!(fleet.run_for(30), expected, "{settings}");
+    }
+}
+
+#[test]
+fn eviction_waits_for_a_healthy_alternative_and_then_for_the_ttl() {
+    let mut fleet = EvictionSim::start(1, "causes = [\"drain\"]\n", PLAY);
+    fleet.freeze("fra", None);
+    fleet.apply_override("drain", "sin");
+    assert_eq!(fleet.run_for(30), [""; 0]);
+    assert_eq!(fleet.steps(), vec![EvictionStep::Postponed(EvictionObstacle::NoAlternative); 3]);
+    // A node that is forced up is in rotation, but is not healthy.
+    fleet.apply_override("hold-up", "fra");
+    assert_eq!(fleet.run_for(30), [""; 0]);
+    fleet.apply_override("clear", "fra");
+    fleet.sim.bring_all_up();
+    assert_eq!(fleet.run_for(30), ["6s ns1 sin-1", "6s ns1 sin-2", "6s ns1 sin-3"]);
+}
+
+#[test]
+fn cluster_that_some_clients_are_restricted_to_is_not_evicted() {
+    let mut fleet = EvictionSim::start(1, "", &PLAY.replace("everywhere", "licensed"));
+    fleet.apply_override("drain", "fra");
+    assert_eq!(fleet.run_for(30), [""; 0]);
+    assert_eq!(fleet.steps(), [EvictionStep::Postponed(EvictionObstacle::NoAlternative)]);
+}
+
+#[test]
+fn drained_node_that_served_as_a_last_resort_is_evicted_again() {
+    let mut fleet = EvictionSim::start(1, "clusters = [\"fra\"]\n", PLAY);
+    fleet.apply_override("drain", "fra");
+    assert_eq!(fleet.run_for(10), ["6s ns1 fra-1"]);
+    fleet.apply_override("hold-down", "sin");
+    assert_eq!(fleet.run_for(10), [""; 0]);
+    fleet.apply_override("clear", "sin");
+    assert_eq!(fleet.run_for(10), ["6s ns1 fra-1"]);
+}
+
+#[test]
+fn drill_evicts_nobody() {
+    let mut fleet = EvictionSim::start(1, "", PLAY);
+    fleet.fail("sin/sin-1", None, FailureCause::new(DRILL_LAYER, "simulated by ana"));
+    let states = fleet.sim.snapshot.pools.iter().flat_map(|pools| &pools.targets);
+    assert_eq!(states.filter(|state| state.effective_verdict == Verdict::Down).count(), 1);
+    assert_eq!(fleet.run_for(30), [""; 0]);
+    assert!(fleet.events.is_empty(), "{:?}", fleet.events);
+}
+
+#[test]
+fn isolated_nameserver_evicts_nobody() {
+    let mut fleet = EvictionSim::start(1, "", PLAY);
+    fleet.apply_override("drain", "sin/sin-1");
+    let mut steps = Vec::new();
+    for _ in 0..20 {
+        for target in fleet.sim.select_targets("all", None) {
+            fleet.sim.record_result(&target, ProbeResult::Unsent("no route".into()), fleet.sim.now);
+        }
+        assert_eq!(fleet.run_for(1), [""; 0]);
+        steps.extend(fleet.steps());
+    }
+    assert_eq!(steps, [EvictionStep::Postponed(EvictionObstacle::Isolated)]);
+    fleet.sim.bring_all_up();
+    assert_eq!(fleet.run_for(30).len(), 1);
+}
+
+#[test]
+fn rate_limit_applies_to_the_whole_fleet() {
+    for count in [1, 3] {
+        let mut fleet = EvictionSim::start(count, "max_per_minute = 2\n", PLAY);
+        fleet.apply_override("drain", "sin");
+        assert_eq!(fleet.run_for(90), ["6s ns1 sin-1", "6s ns1 sin-2", "66s ns1 sin-3"]);
+        assert!(fleet.steps().contains(&EvictionStep::Postponed(EvictionObstacle::RateLimited)));
+    }
+}
+
+#[test]
+fn failing_hook_is_retried_three_times_unless_it_rejects_the_request() {
+    let mut fleet = EvictionSim::start(1, "", PLAY);
+    fleet.servers[0].error = transient_error();
+    fleet.apply_override("drain", "sin/sin-1");
+    assert_eq!(fleet.run_for(90), ["6s ns1 sin-1", "7s ns1 sin-1", "9s ns1 sin-1", "14s ns1 sin-1"]);
+    assert_eq!(fleet.steps().last(), Some(&EvictionStep::Failed("refused".into())));
+    fleet.servers[0].error = Some(EvictionError { message: "status 400".into(), retry_after: None });
+    fleet.apply_override("drain", "sin/sin-2");
+    assert_eq!(fleet.run_for(90), ["6s ns1 sin-2"]);
+}
+
+#[test]
+fn restart_resumes_a_pending_eviction_and_repeats_none() {
+    let mut fleet = EvictionSim::start(1, "", PLAY);
+    fleet.apply_override("drain", "sin/sin-1");
+    fleet.freeze("sin/sin-2", None);
+    assert_eq!(fleet.run_for(10), ["6s ns1 sin-1", "6s ns1 sin-2"]);
+    fleet.apply_override("drain", "sin/sin-3");
+    assert_eq!(fleet.run_for(2), [""; 0]);
+    fleet.restart(0);
+    assert_eq!(fleet.run_for(30), ["6s ns1 sin-3"]);
+}
+
+#[test]
+fn fleet_evicts_once_even_if_a_nameserver_was_stopped_at_the_time() {
+    let mut fleet = EvictionSim::start(3, "", PLAY);
+    fleet.servers[0].is_stopped = true;
+    fleet.apply_override("drain", "sin/sin-1");
+    assert_eq!(fleet.run_for(30), ["6s ns2 sin-1"]);
+    assert_eq!(fleet.steps().last(), Some(&EvictionStep::Skipped("ns2".into())));
+    fleet.servers[1].is_stopped = true;
+    fleet.restart(0);
+    assert_eq!(fleet.run_for(30), [""; 0]);
+}
+
+#[test]
+fn next_nameserver_takes_over_if_the_first_cannot_reach_the_node() {
+    let mut fleet = EvictionSim::start(3, "", PLAY);
+    fleet.servers[0].error = transient_error();
+    fleet.freeze("sin/sin-1", None);
+    // The four attempts of ns1 end after 14 s.
+    assert_eq!(fleet.run_for(60)[4..], ["19s ns2 sin-1"]);
+}
+
+#[test]
+fn claim_from_an_earlier_episode_does_not_prevent_an_eviction() {
+    let mut fleet = EvictionSim::start(2, "", PLAY);
+    fleet.apply_override("drain", "sin/sin-1");
+    assert_eq!(fleet.run_for(10), ["6s ns1 sin-1"]);
+    // ns1 misses the node's return, and keeps its claim.
+    fleet.servers[0].is_stopped = true;
+    fleet.apply_override("clear", "sin/sin-1");
+    assert_eq!(fleet.run_for(10), [""; 0]);
+    fleet.apply_override("drain", "sin/sin-1");
+    fleet.restart(0);
+    assert_eq!(fleet.run_for(30), ["11s ns2 sin-1"]);
+}
+
+#[test]
+fn invalid_hooks_are_reported() {
+    ConfigDir::new(HOOK).assert_no_diagnostics();
+    let webhook = "[evict.edges]\nkind = \"webhook\"\nurl = \"https://ops.example.com/{{node}}\"\n";
+    for (config, severity, expected) in [
+        (HOOK.replace("true\"", "true\", \"{{reason}}\""), Severity::Error, "not supported in `command`"),
+        (webhook.to_owned(), Severity::Error, "invalid `url`"),
+        (format!("{HOOK}body = '\"{{{{summary}}}}\"'"), Severity::Error, "unknown placeholder"),
+        (format!("{HOOK}body = '[{{{{reason}}}}]'"), Severity::Error, "not valid JSON"),
+        (format!("{HOOK}causes = [\"up\"]"), Severity::Error, "`causes`"),
+        (format!("{HOOK}max_per_minute = 0"), Severity::Error, "`max_per_minute`"),
+        (format!("{HOOK}env_file = \"absent.env\""), Severity::Error, "does not exist"),
+        (format!("{HOOK}clusters = [\"sin\"]"), Severity::Warning, "unknown cluster `sin`"),
+        (format!("{HOOK}services = [\"play\"]"), Severity::Warning, "unknown service `play`"),
+    ] {
+        ConfigDir::new(&config).assert_diagnostic(severity, expected);
+    }
+}
