@@ -30,6 +30,7 @@ mod dual_stack;
 #[cfg(target_os = "linux")]
 mod dynamic;
 mod encrypted;
+mod eviction;
 mod failover;
 mod faults;
 mod fleet;
