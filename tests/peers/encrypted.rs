@@ -213,6 +213,18 @@ fn players_lose_all_clusters_and_resume_when_the_first_recovers() {
     run_player_script("players_outage.js");
 }
 
+/// Starts 20 players, or 200 with `STEERDNS_LONG`.
+#[test]
+fn steered_players_all_show_a_picture() {
+    run_player_script("players_start.js");
+}
+
+/// The health checks pass throughout, so only the players can detect these faults.
+#[test]
+fn players_retry_a_missing_manifest_and_leave_a_frozen_stream() {
+    run_player_script("players_recovery.js");
+}
+
 /// Runs a script from this directory in which browser players play a live stream.
 fn run_player_script(script: &str) {
     let directory = tempfile::tempdir().unwrap();

@@ -1,0 +1,505 @@
+// Failover for live streams in hls.js, dash.js, Shaka Player and video.js. Part of steerdns (MIT OR Apache-2.0); see docs/https.md.
+//
+// Load this file with a <script> tag or import it. Call the function for your player before you set its source:
+//
+//   const undo = steerdnsPlayer.hls(hls, { segmentSeconds: 2 });
+//
+// The other functions are `dash`, `shaka` and `videojs`.
+
+/**
+ * @typedef {object} Options
+ * @property {number} [segmentSeconds] The stream's segment duration, which scales all timeouts. The default is 2.
+ */
+
+/** @typedef {() => void} Undo Restores the player's settings, and removes all timers and listeners. */
+
+/**
+ * What the stall watchdog needs from a player.
+ * @typedef {object} PlayerAdapter
+ * @property {() => HTMLMediaElement | null | undefined} video The media element, while the player is supposed to load a stream.
+ * @property {() => { start: number, end: number } | null} liveRange From the oldest available position to the live position, if live.
+ * @property {() => void} reload Loads the stream again, starting with its manifest.
+ * @property {() => boolean} [hasFailed] Whether the player has given up.
+ * @property {(video: HTMLMediaElement) => void} [onStall] Called repeatedly during a stall.
+ */
+
+(function () {
+  "use strict";
+
+  /** The polling interval. Durations are counted in polls, so that time in which the page was suspended does not count. */
+  const POLL_MS = 250;
+  /** The pause before a failed request is repeated. */
+  const RETRY_MS = 1000;
+  /** The lower limit of all timeouts. A new connection takes four round trips, and a busy node up to a second more. */
+  const MIN_TIMEOUT_MS = 2000;
+  /** How long a failed pathway is used only as a last resort. The same as in hls.js. */
+  const PENALTY_MS = 300000;
+  /** The target durations after which an unchanged playlist is frozen. RFC 8216 allows 1.5, and players poll every 0.5 after a miss. */
+  const FROZEN_TARGET_DURATIONS = 2.5;
+  /** The timeouts after which a stream that never started is reloaded. */
+  const START_TIMEOUTS = 5;
+  /** The timeouts after which a stalled stream is reloaded. Steering gets time first, because the manifest's host may be the failed one. */
+  const STALL_TIMEOUTS = 15;
+
+  /**
+   * Returns how long to wait for a server's response, in milliseconds.
+   * @param {Options} options
+   */
+  function responseTimeoutMs({ segmentSeconds = 2 }) {
+    if (!Number.isFinite(segmentSeconds) || segmentSeconds <= 0) {
+      throw new RangeError(`invalid \`segmentSeconds\`: expected a positive number, found \`${segmentSeconds}\``);
+    }
+    return Math.max(segmentSeconds * 1000, MIN_TIMEOUT_MS);
+  }
+
+  /**
+   * Calls `callback` at the polling interval.
+   * @param {() => void} callback
+   * @returns {Undo}
+   */
+  function poll(callback) {
+    const timer = setInterval(callback, POLL_MS);
+    return () => clearInterval(timer);
+  }
+
+  /**
+   * Combines `steps` into one function that has an effect only once.
+   * @param {Undo[]} steps
+   * @returns {Undo}
+   */
+  function undoAll(steps) {
+    return () => steps.splice(0).forEach((step) => step());
+  }
+
+  /** The Content Steering pathways that recently failed for this player, even if steerdns considers them healthy. */
+  class PathwayPenalties {
+    constructor() {
+      /** @type {Map<string, number>} */
+      this.expiry = new Map();
+    }
+
+    /** @param {string} pathway */
+    add(pathway) {
+      this.expiry.set(pathway, performance.now() + PENALTY_MS);
+    }
+
+    /** @param {string} pathway */
+    has(pathway) {
+      return (this.expiry.get(pathway) ?? 0) > performance.now();
+    }
+
+    /**
+     * Returns `priority` with the failed pathways last. The oldest failure comes first, so they take turns during an outage.
+     * @param {string[]} priority
+     */
+    rank(priority) {
+      const key = (/** @type {string} */ pathway) => (this.has(pathway) ? (this.expiry.get(pathway) ?? 0) : 0);
+      return [...priority].sort((a, b) => key(a) - key(b));
+    }
+  }
+
+  /**
+   * Calls `onFrozen` whenever a live playlist stops advancing.
+   * @param {() => { edge: string, targetSeconds: number } | null} readPlaylist `edge` identifies the pathway and its newest segment.
+   * @param {() => void} onFrozen
+   * @returns {Undo}
+   */
+  function watchPlaylist(readPlaylist, onFrozen) {
+    let lastEdge = "";
+    let unchangedMs = 0;
+    return poll(() => {
+      const playlist = readPlaylist();
+      unchangedMs = playlist?.edge === lastEdge ? unchangedMs + POLL_MS : 0;
+      lastEdge = playlist?.edge ?? "";
+      if (playlist && unchangedMs >= Math.max(playlist.targetSeconds * 1000, MIN_TIMEOUT_MS) * FROZEN_TARGET_DURATIONS) {
+        unchangedMs = 0;
+        onFrozen();
+      }
+    });
+  }
+
+  /**
+   * Skips the time lost in a stall, and reloads a stream that does not recover. Leaves paused players and recordings alone.
+   * @param {PlayerAdapter} player
+   * @param {number} timeoutMs
+   * @returns {Undo}
+   */
+  function watchPlayback(player, timeoutMs) {
+    let position = 0;
+    let stalledMs = 0;
+    let failedMs = 0;
+    let wasPlaying = false;
+    let isResumePending = false;
+
+    const reload = () => {
+      // A reload pauses the media element, as do some errors.
+      isResumePending ||= wasPlaying;
+      stalledMs = failedMs = 0;
+      player.reload();
+    };
+
+    return poll(() => {
+      const video = player.video();
+      if (!video) return;
+      const range = player.liveRange();
+      const hasLoaded = video.readyState >= video.HAVE_METADATA;
+      if (hasLoaded && !range) return;
+
+      failedMs = video.error || player.hasFailed?.() ? failedMs + POLL_MS : 0;
+      if (failedMs >= timeoutMs) reload();
+      if (video.error || failedMs > 0) return;
+
+      if (isResumePending && hasLoaded) {
+        isResumePending = false;
+        // If the browser blocks playback, the viewer can still press play.
+        video.play().catch(() => {});
+      }
+      wasPlaying = !video.paused;
+      const hasData = video.readyState >= video.HAVE_FUTURE_DATA && !video.seeking;
+      const isStarting = isResumePending || (video.autoplay && video.played.length === 0 && !hasData);
+      if (video.paused && !isStarting) {
+        stalledMs = 0;
+      } else if (hasData && video.currentTime !== position) {
+        // Restore the previous delay instead of jumping to the edge, because the viewer may have rewound.
+        const target = Math.min(position + stalledMs / 1000, range?.end ?? 0);
+        if (stalledMs > 0 && target - video.currentTime > timeoutMs / 1000) video.currentTime = target;
+        position = video.currentTime;
+        stalledMs = 0;
+      } else {
+        stalledMs += POLL_MS;
+        if (stalledMs >= timeoutMs * (hasLoaded ? STALL_TIMEOUTS : START_TIMEOUTS)) reload();
+        else if (hasLoaded && range && video.currentTime < range.start && !hasData) video.currentTime = range.end;
+        else if (hasLoaded && stalledMs % RETRY_MS === 0) player.onStall?.(video);
+      }
+    });
+  }
+
+  /**
+   * Sets up failover for hls.js 1.6 or later. `hls.destroy()` also undoes it.
+   * @param {import("hls.js").default} player
+   * @param {Options} [options]
+   * @returns {Undo}
+   */
+  function hls(player, options = {}) {
+    const timeoutMs = responseTimeoutMs(options);
+    const { Events, ErrorTypes, ErrorDetails } = /** @type {typeof import("hls.js").default} */ (player.constructor);
+    const penalties = new PathwayPenalties();
+    /** @type {string[] | undefined} The order in the latest steering manifest. */
+    let priority;
+    /** @type {string | undefined} The pathway of the requests in flight. */
+    let loadingPathway;
+    /** @type {Map<() => void, ReturnType<typeof setTimeout>>} */
+    const timers = new Map();
+
+    /** Runs `task` after hls.js has handled the current event, unless it is already scheduled. */
+    const schedule = (/** @type {() => void} */ task, delayMs = 0) => {
+      if (!timers.has(task)) timers.set(task, setTimeout(() => (timers.delete(task), task()), delayMs));
+    };
+    const currentPathway = () => player.levels[0]?.pathwayId;
+    const startLoad = () => {
+      loadingPathway = currentPathway();
+      player.startLoad(player.media?.readyState ? -1 : player.config.startPosition);
+    };
+    const reload = () => {
+      const { media, url } = player;
+      if (!url) return;
+      // Only a new MediaSource helps if the browser never opened the first.
+      player.detachMedia();
+      player.loadSource(url);
+      if (media) player.attachMedia(media);
+      if (!player.config.autoStartLoad) player.startLoad();
+    };
+    const recoverMedia = () => (player.recoverMediaError(), startLoad());
+
+    // After a pathway change, hls.js keeps waiting for requests to the old pathway. If one is for the first fragment, it discards the
+    // response and never requests another.
+    const restartOnNewPathway = () => {
+      if (currentPathway() === loadingPathway) return;
+      loadingPathway = currentPathway();
+      if (!player.loadingEnabled) return;
+      player.stopLoad();
+      startLoad();
+    };
+    const switchPathway = () => {
+      // hls.js never returns to a pathway that it has penalized, even if no other works, and has no API to change that.
+      const steering = /** @type {any} */ (player).levelController?.steering;
+      if (steering?.penalizedPathways) steering.penalizedPathways = {};
+      if (player.pathways.length > 1) player.pathwayPriority = penalties.rank(priority ?? player.pathways);
+    };
+    const leavePathway = () => {
+      if (loadingPathway === undefined) return;
+      penalties.add(loadingPathway);
+      schedule(switchPathway, (priority ?? player.pathways).every((pathway) => penalties.has(pathway)) ? RETRY_MS : 0);
+    };
+
+    /** @type {Partial<import("hls.js").HlsListeners>} */
+    const listeners = {
+      [Events.MANIFEST_PARSED]: () => {
+        priority = undefined;
+        loadingPathway = currentPathway();
+      },
+      [Events.STEERING_MANIFEST_LOADED]: (_, { steeringManifest }) => {
+        // hls.js applies this array right after the event.
+        const listed = steeringManifest["PATHWAY-PRIORITY"] ?? [];
+        priority = listed.length > 0 ? [...listed] : undefined;
+        listed.splice(0, listed.length, ...penalties.rank(listed));
+      },
+      [Events.LEVELS_UPDATED]: () => schedule(restartOnNewPathway),
+      [Events.ERROR]: (_, { type, details, fatal, response }) => {
+        if (type === ErrorTypes.NETWORK_ERROR && /^(level|audioTrack|frag)Load/.test(details)) leavePathway();
+        if (!fatal || details === ErrorDetails.MANIFEST_INCOMPATIBLE_CODECS_ERROR) return;
+        // A node that does not know the player's session rejects every playlist request until the manifest is loaded again.
+        const isRejected = Math.floor((response?.code ?? 0) / 100) === 4 && (player.media?.readyState ?? 0) < HTMLMediaElement.HAVE_FUTURE_DATA;
+        if (player.levels.length === 0 || isRejected) schedule(reloadAndResume, RETRY_MS);
+        else schedule(type === ErrorTypes.MEDIA_ERROR ? recoverMedia : startLoad, RETRY_MS);
+      },
+      [Events.MANIFEST_LOADING]: () => cancelTimers(),
+      [Events.DESTROYING]: () => undo(),
+    };
+    const reloadAndResume = () => {
+      const video = player.media;
+      const wasPlaying = video && !video.paused;
+      reload();
+      if (wasPlaying) video.play().catch(() => {});
+    };
+    const cancelTimers = () => (timers.forEach(clearTimeout), timers.clear());
+    const subscribe = (/** @type {"on" | "off"} */ method) => {
+      for (const [event, listener] of Object.entries(listeners)) player[method](/** @type {any} */ (event), listener);
+    };
+
+    // Retry an unreachable host forever. Otherwise hls.js would try each rendition on that host in turn, and then stop.
+    /** @type {import("hls.js").RetryConfig} */
+    const retry = {
+      maxNumRetry: Infinity,
+      retryDelayMs: RETRY_MS,
+      maxRetryDelayMs: RETRY_MS,
+      shouldRetry: (_, count, isTimeout, response, isRetryable) => isTimeout || response?.code === 0 || (isRetryable && count < 2),
+    };
+    const policy = (/** @type {number} */ maxLoadTimeMs, /** @type {typeof retry | null} */ retries) => ({
+      default: { maxTimeToFirstByteMs: timeoutMs, maxLoadTimeMs, timeoutRetry: retries, errorRetry: retries },
+    });
+    const { manifestLoadPolicy, steeringManifestLoadPolicy, playlistLoadPolicy, fragLoadPolicy } = player.config;
+    Object.assign(player.config, {
+      manifestLoadPolicy: policy(2 * timeoutMs, null),
+      steeringManifestLoadPolicy: { default: { ...steeringManifestLoadPolicy.default, maxTimeToFirstByteMs: timeoutMs } },
+      playlistLoadPolicy: policy(2 * timeoutMs, retry),
+      fragLoadPolicy: policy(5 * timeoutMs, retry),
+    });
+    loadingPathway = currentPathway();
+    subscribe("on");
+
+    const livePlaylist = () => (player.latestLevelDetails?.live ? player.latestLevelDetails : null);
+    const undo = undoAll([
+      () => Object.assign(player.config, { manifestLoadPolicy, steeringManifestLoadPolicy, playlistLoadPolicy, fragLoadPolicy }),
+      () => subscribe("off"),
+      cancelTimers,
+      watchPlaylist(() => {
+        const playlist = player.loadingEnabled ? livePlaylist() : null;
+        return playlist && { edge: `${loadingPathway} ${playlist.endSN} ${playlist.lastPartIndex}`, targetSeconds: playlist.targetduration };
+      }, leavePathway),
+      watchPlayback(
+        {
+          video: () => (player.loadingEnabled ? player.media : null),
+          liveRange: () => {
+            const playlist = livePlaylist();
+            return playlist && { start: playlist.fragmentStart, end: player.liveSyncPosition ?? playlist.fragmentStart };
+          },
+          reload,
+        },
+        timeoutMs,
+      ),
+    ]);
+    return undo;
+  }
+
+  /**
+   * Sets up failover for dash.js 5. Undo it before you destroy the player.
+   * @param {import("dashjs").MediaPlayerClass} player
+   * @param {Options} [options]
+   * @returns {Undo}
+   */
+  function dash(player, options = {}) {
+    const timeoutMs = responseTimeoutMs(options);
+    const { manifestRequestTimeout, fragmentRequestTimeout, retryAttempts, retryIntervals } = player.getSettings().streaming ?? {};
+    const previous = { manifestRequestTimeout, fragmentRequestTimeout, retryAttempts: { ...retryAttempts }, retryIntervals: { ...retryIntervals } };
+    player.updateSettings({
+      streaming: {
+        // These limit the whole download, not only the wait for a response.
+        manifestRequestTimeout: 1.5 * timeoutMs,
+        fragmentRequestTimeout: 1.5 * timeoutMs,
+        // dash.js changes the pathway only after a segment's last attempt, and never refreshes the MPD again after its last attempt.
+        retryAttempts: { MPD: Infinity, MediaSegment: 0, InitializationSegment: 0 },
+        retryIntervals: { MPD: RETRY_MS },
+      },
+    });
+    let hasNewError = false;
+    const onError = () => void (hasNewError = true);
+    player.on("error", onError);
+
+    return undoAll([
+      () => player.updateSettings({ streaming: previous }),
+      () => player.off("error", onError),
+      watchPlayback(
+        {
+          video: () => (player.isReady() ? player.getVideoElement() : null),
+          liveRange: () => {
+            try {
+              const { start, end } = player.getDvrWindow();
+              return player.isDynamic() && end > start ? { start, end: Math.max(start, end - player.getTargetLiveDelay()) } : null;
+            } catch {
+              // dash.js throws until playback is initialized.
+              return null;
+            }
+          },
+          reload: () => player.attachSource(player.getSource()),
+          // Once every pathway has failed, only a seek makes dash.js request segments again.
+          onStall: (video) => {
+            if (hasNewError) video.currentTime += 0.001;
+            hasNewError = false;
+          },
+        },
+        timeoutMs,
+      ),
+    ]);
+  }
+
+  /**
+   * Sets up failover for Shaka Player 5. Undo it before you destroy the player.
+   * @param {InstanceType<typeof import("shaka-player").default.Player>} player
+   * @param {Options} [options]
+   * @returns {Undo}
+   */
+  function shaka(player, options = {}) {
+    const timeoutMs = responseTimeoutMs(options);
+    const [MANIFEST_REQUEST, OPERATION_ABORTED, CRITICAL] = [0, 7001, 2];
+    const { manifest, streaming } = player.getConfiguration();
+    // Each attempt uses the next pathway. Their number stays finite, because playback can wait for the steering manifest.
+    const retryParameters = { connectionTimeout: timeoutMs, stallTimeout: timeoutMs, timeout: 5 * timeoutMs, baseDelay: RETRY_MS / 4 };
+    player.configure({ manifest: { retryParameters }, streaming: { retryParameters } });
+
+    /** @type {{ uri: string | null, isLoaded: boolean, hasFailed: boolean }} */
+    let source = { uri: player.getAssetUri(), isLoaded: true, hasFailed: false };
+    let hasNewError = false;
+    /** @type {Record<string, (event: any) => void>} */
+    const listeners = {
+      loading: () => (source = { uri: player.getAssetUri(), isLoaded: false, hasFailed: false }),
+      loaded: () => Object.assign(source, { isLoaded: true, hasFailed: false }),
+      // A failed `load()` sends no `error` event.
+      downloadfailed: ({ requestType, error, aborted: hasTimedOut }) => {
+        source.hasFailed ||= !source.isLoaded && requestType === MANIFEST_REQUEST && (hasTimedOut || error?.code !== OPERATION_ABORTED);
+      },
+      error: ({ detail }) => (hasNewError ||= detail.severity === CRITICAL),
+    };
+    const subscribe = (/** @type {"addEventListener" | "removeEventListener"} */ method) => {
+      for (const [event, listener] of Object.entries(listeners)) player[method](event, listener);
+    };
+    subscribe("addEventListener");
+
+    return undoAll([
+      () => player.configure({ manifest: { retryParameters: manifest.retryParameters }, streaming: { retryParameters: streaming.retryParameters } }),
+      () => subscribe("removeEventListener"),
+      watchPlayback(
+        {
+          video: () => (player.getAssetUri() || source.hasFailed ? player.getMediaElement() : null),
+          liveRange: () => (player.isLive() ? player.seekRange() : null),
+          hasFailed: () => source.hasFailed && !player.getAssetUri(),
+          // The listeners detect another failure.
+          reload: () => void (source.uri && player.load(source.uri).catch(() => {})),
+          onStall: () => {
+            if (hasNewError) player.retryStreaming();
+            hasNewError = false;
+          },
+        },
+        timeoutMs,
+      ),
+    ]);
+  }
+
+  /**
+   * Sets up failover for video.js 8. `player.dispose()` also undoes it.
+   * @param {ReturnType<typeof import("video.js").default>} player
+   * @param {Options} [options]
+   * @returns {Undo}
+   */
+  function videojs(player, options = {}) {
+    const timeoutMs = responseTimeoutMs(options);
+    const penalties = new PathwayPenalties();
+    /** The streaming engine, which video.js replaces for each source. It has no type declarations. */
+    const engine = () => /** @type {any} */ (player.tech(true))?.vhs;
+    /** video.js has no API to choose a pathway. If a release renames these members, only steerdns moves the player. */
+    const steering = () => {
+      const controller = engine()?.playlistController_?.contentSteeringController_;
+      return controller?.assignSteeringProperties_ && controller.availablePathways_ ? controller : null;
+    };
+    let unhook = () => {};
+
+    const leavePathway = () => {
+      const controller = steering();
+      if (!controller?.currentPathway) return;
+      penalties.add(controller.currentPathway);
+      const next = penalties.rank(controller.steeringManifest.priority ?? []).find((pathway) => controller.availablePathways_.has(pathway));
+      if (!next || next === controller.currentPathway) return;
+      controller.currentPathway = next;
+      controller.trigger("content-steering");
+    };
+    const hookEngine = () => {
+      const vhs = engine();
+      if (!vhs) return;
+      // An `onRequest` hook would disable the page's global hooks.
+      const { xhr } = vhs;
+      vhs.xhr = new Proxy(xhr, {
+        apply: (send, _, [request, callback]) => {
+          const timeout = request.timeout || (request.requestType?.startsWith("segment") ? 5 : 1.5) * timeoutMs;
+          return send({ ...request, timeout }, callback);
+        },
+      });
+      unhook = () => {
+        vhs.xhr = xhr;
+        delete steering()?.assignSteeringProperties_;
+      };
+      // The engine creates its controllers right after this event.
+      queueMicrotask(() => {
+        const controller = steering();
+        if (!controller || vhs.xhr === xhr) return;
+        const assign = Object.getPrototypeOf(controller).assignSteeringProperties_.bind(controller);
+        controller.assignSteeringProperties_ = (/** @type {any} */ manifest) => {
+          const priority = manifest["PATHWAY-PRIORITY"];
+          assign({ ...manifest, "PATHWAY-PRIORITY": priority && penalties.rank(priority) });
+        };
+      });
+    };
+
+    const undo = undoAll([
+      () => unhook(),
+      () => (player.off("xhr-hooks-ready", hookEngine), player.off("dispose", onDispose)),
+      watchPlaylist(() => {
+        const playlist = player.paused() ? null : engine()?.playlists?.media();
+        // A playlist that video.js derives from an MPD only changes with the MPD, which steering does not move.
+        if (!playlist?.segments || playlist.endList || steering()?.manifestType_ !== "HLS") return null;
+        const edge = `${steering().currentPathway} ${playlist.mediaSequence + playlist.segments.length}`;
+        return { edge, targetSeconds: playlist.targetDuration };
+      }, leavePathway),
+      watchPlayback(
+        {
+          video: () => (player.currentSrc() ? player.el().querySelector("video, audio") : null),
+          liveRange: () => {
+            const seekable = player.seekable();
+            return player.duration() === Infinity && seekable.length > 0 ? { start: seekable.start(0), end: seekable.end(0) } : null;
+          },
+          hasFailed: () => Boolean(player.error()),
+          reload: () => player.src(player.currentSources()),
+        },
+        timeoutMs,
+      ),
+    ]);
+    const onDispose = () => undo();
+    player.on("xhr-hooks-ready", hookEngine);
+    player.on("dispose", onDispose);
+    return undo;
+  }
+
+  const steerdnsPlayer = { hls, dash, shaka, videojs };
+  // The global also serves bundlers that load this file as an ES module.
+  Object.assign(globalThis, { steerdnsPlayer });
+  if (typeof module === "object") module.exports = steerdnsPlayer;
+})();
