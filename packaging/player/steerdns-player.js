@@ -155,6 +155,8 @@
         video.play().catch(() => {});
       }
       wasPlaying = !video.paused;
+      // Follow a rewind, so that it is not mistaken for lost time.
+      position = Math.min(position, video.currentTime);
       const hasData = video.readyState >= video.HAVE_FUTURE_DATA && !video.seeking;
       const isStarting = isResumePending || (video.autoplay && video.played.length === 0 && !hasData);
       if (video.paused && !isStarting) {
@@ -188,6 +190,7 @@
     let priority;
     /** @type {string | undefined} The pathway of the requests in flight. */
     let loadingPathway;
+    let hasStarted = false;
     /** @type {Map<() => void, ReturnType<typeof setTimeout>>} */
     const timers = new Map();
 
@@ -207,7 +210,13 @@
       player.detachMedia();
       player.loadSource(url);
       if (media) player.attachMedia(media);
-      if (!player.config.autoStartLoad) player.startLoad();
+      if (hasStarted && !player.config.autoStartLoad) player.startLoad();
+    };
+    const reloadAndResume = () => {
+      const video = player.media;
+      const wasPlaying = video && !video.paused;
+      reload();
+      if (wasPlaying) video.play().catch(() => {});
     };
     const recoverMedia = () => (player.recoverMediaError(), startLoad());
 
@@ -244,6 +253,7 @@
         priority = listed.length > 0 ? [...listed] : undefined;
         listed.splice(0, listed.length, ...penalties.rank(listed));
       },
+      [Events.LEVEL_LOADING]: () => void (hasStarted = true),
       [Events.LEVELS_UPDATED]: () => schedule(restartOnNewPathway),
       [Events.ERROR]: (_, { type, details, fatal, response }) => {
         if (type === ErrorTypes.NETWORK_ERROR && /^(level|audioTrack|frag)Load/.test(details)) leavePathway();
@@ -255,12 +265,6 @@
       },
       [Events.MANIFEST_LOADING]: () => cancelTimers(),
       [Events.DESTROYING]: () => undo(),
-    };
-    const reloadAndResume = () => {
-      const video = player.media;
-      const wasPlaying = video && !video.paused;
-      reload();
-      if (wasPlaying) video.play().catch(() => {});
     };
     const cancelTimers = () => (timers.forEach(clearTimeout), timers.clear());
     const subscribe = (/** @type {"on" | "off"} */ method) => {

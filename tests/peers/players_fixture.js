@@ -160,7 +160,8 @@ const launchers = {
     const player = window.videojs(video, { html5: { vhs: { overrideNative: true } } });
     if (options) window.steerdnsPlayer.videojs(player, options);
     player.src({ src: `/show/all.m3u8${location.search}`, type: "application/x-mpegURL" });
-    player.play();
+    // A reload interrupts this.
+    player.play().catch(() => {});
   },
   "dash.js": (video, options) => {
     const player = window.dashjs.MediaPlayer().create();

@@ -84,14 +84,21 @@ async function main() {
       console.log(`${players[token]} plays again ${after} ms after the first cluster is back`);
       // Count manifests instead of time, since this machine may be busy.
       assert.ok(since.length < 2, `${players[token]} plays within one TTL`);
+      // The position also changes when the player script seeks to the live edge.
+      const playedSeconds = () => page.evaluate(() => {
+        const { played } = document.querySelector("video");
+        return played.length > 0 ? played.end(played.length - 1) : 0;
+      });
+      const resumedAt = await playbackTime(page);
+      await waitUntil(`${players[token]} keeps playing`, async () => (await playedSeconds()) > resumedAt + 2);
     }));
     assert.deepEqual(rejected, []);
     for (const [token, received] of manifestLog.entries()) {
       assert.ok(received.length > 2, `${players[token]} keeps reloading the steering manifest`);
       const early = received.slice(1).map((next, index) => next.receivedAt - received[index].sentAt < received[index].ttl - 20);
-      // A fatal error makes hls.js abort a request in flight and repeat it a second later. The proxy cannot see that
-      // the response was discarded, so only consecutive early requests show that hls.js ignores the TTL.
-      const ignoresTtl = players[token] === "hls.js" ? early.some((isEarly, index) => isEarly && early[index + 1]) : early.includes(true);
+      // The player script can abort a request in flight and repeat it, or reload the stream. The proxy cannot see either,
+      // so only consecutive early requests show that a player ignores the TTL.
+      const ignoresTtl = early.some((isEarly, index) => isEarly && early[index + 1]);
       assert.ok(!ignoresTtl, `${players[token]} waits for the TTL of the steering manifest`);
     }
   } finally {

@@ -2,6 +2,7 @@
 // DIR must be empty. First the manifest is unavailable, and then the stream freezes on a healthy cluster. Prints each player's longest stall.
 "use strict";
 const assert = require("node:assert/strict");
+const steerdnsPlayer = require("../../packaging/player/steerdns-player.js");
 const { isMediaSourceUnopened, playbackTime, startPlayer, launchBrowser, startCluster, players, startServer, createStream, waitUntil } = require("./players_fixture.js");
 
 // More failures than any of the players tolerates by default.
@@ -16,6 +17,21 @@ function observeStalls() {
     if (video.currentTime !== position) [position, movedAt] = [video.currentTime, performance.now()];
     window.longestStallMs = Math.max(window.longestStallMs, performance.now() - movedAt);
   }, 50);
+}
+
+// Runs in the browser. Returns a new player's settings before the player script, with it, and after undoing it.
+function applyAndUndo(name) {
+  const [apply, player, getSettings] = {
+    "hls.js": () => ["hls", new window.Hls(), (hls) => hls.config],
+    "dash.js": () => ["dash", window.dashjs.MediaPlayer().create(), (dash) => dash.getSettings()],
+    "Shaka Player": () => ["shaka", new window.shaka.Player(), (shaka) => shaka.getConfiguration()],
+  }[name]();
+  const snapshot = () => JSON.stringify(getSettings(player));
+  const before = snapshot();
+  const undo = window.steerdnsPlayer[apply](player);
+  const applied = snapshot();
+  undo();
+  return { before, applied, undone: snapshot() };
 }
 
 // Starts a player whose first manifest requests fail. Its `cluster` is the source of its latest segment.
@@ -37,6 +53,7 @@ async function startWithoutManifest(browser, name, token) {
 }
 
 async function main() {
+  assert.throws(() => steerdnsPlayer.hls(null, { segmentSeconds: "2s" }), /invalid `segmentSeconds`/);
   const clusters = { sin: await startCluster(), fra: await startCluster() };
   const server = await startServer(clusters);
   const originCluster = await startCluster();
@@ -68,6 +85,12 @@ async function main() {
       const position = await playbackTime(page);
       await waitUntil(`${name} keeps playing`, async () => (await playbackTime(page)) > position + 14);
       console.log(`${name}, stream frozen: longest stall ${(await page.evaluate(() => window.longestStallMs)).toFixed(0)} ms`);
+      // For video.js, the script changes no settings.
+      if (name !== "video.js") {
+        const { before, applied, undone } = await page.evaluate(applyAndUndo, name);
+        assert.notEqual(applied, before);
+        assert.equal(undone, before);
+      }
       assert.deepEqual(errors, []);
     }));
   } finally {
