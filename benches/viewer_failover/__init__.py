@@ -1,0 +1,1 @@
+"""The failover benchmark. It runs the reference deployment in packaging/reference; start it with benches/failover."""
