@@ -48,5 +48,7 @@ mod publish;
 mod secondaries;
 mod secondaries_chaos;
 #[cfg(target_os = "linux")]
+mod viewer_failover;
+#[cfg(target_os = "linux")]
 mod xdp;
 mod zonefile_typos;

@@ -55,7 +55,7 @@ pub(crate) fn run_in_namespaces(body: impl FnOnce(NetworkMode)) {
 
 /// Returns an `unshare` command that creates namespaces in which veth pairs and nftables work, if there is
 /// one.
-fn find_unshare_command() -> Option<Vec<&'static str>> {
+pub(crate) fn find_unshare_command() -> Option<Vec<&'static str>> {
     let as_root = UNSHARE.to_vec();
     let as_user = [&UNSHARE[..], &["--map-root-user"]].concat();
     let script = "ip link set lo up && ip link add n0 type veth peer name eth0 && nft list ruleset && nsenter --version";
