@@ -232,7 +232,7 @@ fn cluster_below_min_nodes_is_reported_with_its_node_count() {
         [(AlertKind::ClusterShort, "ipv4", false), (AlertKind::NodeDown, "192.0.2.11", true)]
     );
     let summary = "cluster sin has too few healthy nodes for IPv4: 1 available, 2 required (health check \
-                   \"edge\", connect: refused); unavailable: sin-1; traffic fails over where possible";
+                   \"edge\", connect: refused); unavailable nodes: sin-1; traffic fails over where possible";
     assert_eq!((&*conditions[0].summary, conditions[0].since), (summary, NOW - Duration::from_secs(100)));
     // When the last node fails, the cluster is down instead of short.
     let conditions =
@@ -320,7 +320,7 @@ fn capacity_shortage_is_reported_until_demand_fits_again() {
     sim.handle_event(PublisherEvent::Reranked(Arc::clone(&plan), short(true)));
     let conditions = active_conditions(&sim);
     assert_eq!(condition_keys(&conditions), [(AlertKind::CapacityShort, "", false)]);
-    assert!(conditions[0].summary.contains("demand exceeds the capacity of "), "{conditions:?}");
+    assert!(conditions[0].summary.contains("load exceeds the total capacity of "), "{conditions:?}");
     sim.handle_event(PublisherEvent::Reranked(plan, Arc::default()));
     assert_eq!(condition_keys(&active_conditions(&sim)), []);
 }
@@ -354,7 +354,7 @@ fn overloaded_cluster_alerts_only_if_its_load_is_reported() {
     assert_eq!(summaries_at(150.0, false), [""; 0], "assumed load must not raise an alert");
     assert_eq!(
         summaries_at(150.0, true),
-        ["cluster sin is overloaded: 150% of capacity, based on the load that its nodes report"]
+        ["cluster sin is overloaded: its nodes report a load of 150% of capacity"]
     );
 }
 
@@ -375,7 +375,7 @@ fn isolated_server_reports_isolation_instead_of_node_failures() {
     assert_eq!(condition_keys(&conditions), [(AlertKind::VantageInDoubt, "", false)]);
     assert_eq!(
         conditions[0].summary,
-        "this nameserver may be isolated from the network: most canaries and 6 of 6 targets are failing; \
+        "this nameserver may be isolated from the network: 6 of 6 targets and most canaries are failing; \
          DNS responses use the last known health status"
     );
     assert_eq!(conditions[0].since, NOW - Duration::from_secs(3));

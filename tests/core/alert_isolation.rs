@@ -104,7 +104,7 @@ fn simultaneous_failure_without_canaries_reports_both_possible_causes() {
     let conditions = active_conditions(&sim);
     assert_eq!(
         isolation_summaries(&conditions),
-        ["all nodes are failing (2 clusters within 3s); without canaries, this nameserver cannot \
+        ["all nodes are failing (2 clusters failed within 3s); without canaries, this nameserver cannot \
           distinguish a local network fault from a global outage, such as a bad release"]
     );
     let down = conditions.iter().filter(|condition| condition.identity.kind == AlertKind::AllDown);

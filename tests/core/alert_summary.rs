@@ -115,7 +115,7 @@ fn headline_states_viewer_impact_and_what_is_down() {
          \"edge\", connect: refused); traffic has failed over to fra"
     );
     let expected = "Clients of play.live.example.com are routed to unhealthy nodes. All nodes are failing \
-                    (2 clusters within 1s); without canaries, this nameserver cannot distinguish a local \
+                    (2 clusters failed within 1s); without canaries, this nameserver cannot distinguish a local \
                     network fault from a global outage, such as a bad release";
     assert_eq!(headline_after_failure(&["sin", "fra"]), expected);
     let ipv4_targets = [&ipv4_targets[..], &["fra/fra-1/192.0.2.21"]].concat();

@@ -135,7 +135,7 @@ fn compressed_text_file_is_reported_as_an_archive() {
 fn prefixes_longer_than_a_client_subnet_are_used_or_reported() {
     let dir = write_config(GEOIP_WITH_FEED, "");
     dir.write_file("feed.csv", "91.1.0.0/24,SG\n91.1.2.7,BR\n91.1.3.0/25,SG\n2a00:1:0:1::/64,BR\n");
-    dir.assert_diagnostic(Note, "feed.csv:2:1: note: `91.1.2.7/32` (and 2 more) is longer than /24");
+    dir.assert_diagnostic(Note, "feed.csv:2:1: note: prefix `91.1.2.7/32` (and 2 more) is longer than /24");
     dir.write_file("feed.csv", "91.1.2.0/25,SG\n91.1.2.128/26,SG\n").assert_no_diagnostics();
     assert_eq!(explain_client(&dir, "client=91.1.2.200").cluster.as_deref(), Some("sin"));
     let measured = write_config("", "rtt = \"rtt.csv\"\n");

@@ -203,7 +203,7 @@ fn rerouting_past_a_held_back_or_drained_cluster_is_reported_as_avoidable() {
         "{late:#?}"
     );
     let markdown = build_report_document(&recorded.build_report(), 0).to_markdown();
-    assert!(markdown.contains("closer operational cluster for a total of 25.0 s"), "{markdown}");
+    assert!(markdown.contains("closer cluster that was operational for a total of 25.0 s"), "{markdown}");
 }
 
 #[test]
@@ -360,7 +360,7 @@ fn every_gap_in_the_log_is_reported_with_its_cause() {
         "ns2 0-400 away",
         "ns1 20-25 the server was stopped",
         "ns1 40-100 the server exited unexpectedly",
-        "ns1 111-200 history entries could not be written to disk (7 dropped)",
+        "ns1 111-200 the server could not write its history to disk (entries dropped: 7)",
         "ns1 200-300 nothing was recorded",
         "ns1 290-300 the server's clock was set back",
         "ns1 290-400 the server exited unexpectedly",

@@ -76,7 +76,8 @@ fn suggested_file_name_is_a_zone_that_clients_query() {
         .assert_diagnostic(Warning, "name the file after its zone");
     config_with_file("192.0.2.zone", ZONE_HEADER).assert_diagnostic(
         Note,
-        "`zones/192.0.2.zone` is named after a zone that no client will query (rename the file to \
+        "`zones/192.0.2.zone` defines a zone that will receive no queries, because the file name is used as \
+         the zone name (rename the file to \
          `2.0.192.in-addr.arpa.zone`",
     );
     config_with_file("example.net.txt.zone", ZONE_HEADER)
@@ -105,7 +106,7 @@ fn dangling_symlink_is_reported() {
     symlink("gone", config.path("zones/example.org.zone")).unwrap();
     config.assert_diagnostic(
         Note,
-        "`zones/example.org.zone` is ignored because it is a directory, is a broken symlink",
+        "`zones/example.org.zone` is ignored because it is a directory or a broken symlink",
     );
 }
 

@@ -270,13 +270,13 @@ const LINE_CASES: &[(&str, &[&str])] = &[
     (
         "a HTTPS 1 . no-default-alpn port=8443",
         &[
-            "warning 4:3: HTTPS record has `no-default-alpn` but no `alpn`, so it offers no protocols | add a protocol, such as `alpn=h2`; clients ignore records without one (RFC 9460 §7.1.1)",
+            "warning 4:3: HTTPS record has `no-default-alpn` but no `alpn`, so it offers no protocols | add a protocol, such as `alpn=h2`; clients ignore records that offer no protocols (RFC 9460 §7.1.1)",
         ],
     ),
     (
         "é A 192.0.2.1",
         &[
-            "warning 4:1: owner name contains non-ASCII characters, which are served as raw UTF-8 bytes | use `xn--9ca`, the form that browsers query (RFC 5891)",
+            "warning 4:1: owner name contains non-ASCII characters, which are served as raw UTF-8 bytes | use the Punycode form `xn--9ca`, which is the name that browsers look up (RFC 5891)",
         ],
     ),
     (
@@ -405,25 +405,25 @@ const LINE_CASES: &[(&str, &[&str])] = &[
     (
         "a RRSIG A 13 2 60 1 1 1 . AAAA",
         &[
-            "4:3: `RRSIG` records are not supported in zone files | use the unsigned zone file and configure `[dnssec]` so that steerdns signs it; pre-signed zones cannot work because answers change at runtime",
+            "4:3: `RRSIG` records are not supported in zone files | use the unsigned zone file, and configure `[dnssec]` so that steerdns signs the zone; pre-signed zones are not supported because answers change at runtime",
         ],
     ),
     (
         "a NSEC b A",
         &[
-            "4:3: `NSEC` records are not supported in zone files | use the unsigned zone file and configure `[dnssec]` so that steerdns signs it; pre-signed zones cannot work because answers change at runtime",
+            "4:3: `NSEC` records are not supported in zone files | use the unsigned zone file, and configure `[dnssec]` so that steerdns signs the zone; pre-signed zones are not supported because answers change at runtime",
         ],
     ),
     (
         "a NSEC3PARAM 1 0 0 -",
         &[
-            "4:3: `NSEC3PARAM` records are not supported in zone files | use the unsigned zone file and configure `[dnssec]` so that steerdns signs it; pre-signed zones cannot work because answers change at runtime",
+            "4:3: `NSEC3PARAM` records are not supported in zone files | use the unsigned zone file, and configure `[dnssec]` so that steerdns signs the zone; pre-signed zones are not supported because answers change at runtime",
         ],
     ),
     (
         "a A 192.0.2.1\na RRSIG A 13 2 60 1 1 1 . AAAA\na NSEC b A\nb A x",
         &[
-            "5:3: `RRSIG` records are not supported in zone files (and 1 more line like this) | use the unsigned zone file and configure `[dnssec]` so that steerdns signs it; pre-signed zones cannot work because answers change at runtime",
+            "5:3: `RRSIG` records are not supported in zone files (and 1 more line like this) | use the unsigned zone file, and configure `[dnssec]` so that steerdns signs the zone; pre-signed zones are not supported because answers change at runtime",
             "7:5: invalid IPv4 address `x` | the syntax for an A record is `address`",
         ],
     ),
@@ -875,7 +875,7 @@ fn duplicate_record_counts_once() {
 fn diagnostic_count_is_limited() {
     let (zone, diagnostics) = parse_zone(&format!("{ZONE_HEADER}{}b A 192.0.2.1\n", "a A x\n".repeat(1000)));
     assert_eq!(diagnostics.len(), 101);
-    assert_eq!(diagnostics[100].message, "showing only the first 100 errors (900 more omitted)");
+    assert_eq!(diagnostics[100].message, "showing only the first 100 errors (900 omitted)");
     assert_eq!(zone.records.len(), 3, "records after the errors are still parsed");
     let (zone, diagnostics) = parse_zone(&format!("{ZONE_HEADER}{}", "a A 192.0.2.1\n".repeat(1000)));
     assert_eq!((zone.records.len(), diagnostics.len()), (3, 101));

@@ -134,8 +134,8 @@ fn secondary_that_ignores_a_decreased_serial_is_reported() {
     let problem = primary.run_for(360, reply_with_serial(7)).unwrap();
     assert_eq!(
         problem,
-        "192.0.2.53:53 has serial 7 for live.example.com., which is ahead of the current serial 5, and will \
-         ignore changes until the zone's serial exceeds 7"
+        "192.0.2.53:53 has serial 7 for live.example.com., but the current serial is only 5; the secondary \
+         will ignore changes until the zone's serial exceeds 7"
     );
 }
 
@@ -283,7 +283,7 @@ fn old_tls_alert_survives_a_restart_and_ends_on_an_upgrade_or_after_idle_days() 
     primary.sim.now += 7 * DAY;
     fetch(&primary, true);
     let conditions = alerts(&primary);
-    let summary = "secondary 192.0.2.53 transfers live.example.com. over TLS, but does not use both TLS 1.3 and ALPN `dot`";
+    let summary = "secondary 192.0.2.53 transfers live.example.com. over a TLS connection that does not meet RFC 9103 (TLS 1.3 with ALPN `dot`)";
     assert_eq!((conditions.len(), &*conditions[0].summary, conditions[0].since), (1, summary, unix_time));
     primary.sim.now += 9 * DAY;
     assert_eq!(alerts(&primary), [], "an idle secondary may have been removed");

@@ -102,14 +102,16 @@ fn expectation_covers_all_matching_clients_unless_a_share_is_set() {
     let expected = [
         "8:8: warning: cannot evaluate this expectation: no matching clients in any geolocation source",
         "12:8: error: `play.live.example.com.` A: expected all matching clients to get `region:europe`, \
-         but 50% do; for example, 175.136.192.0/24 gets `sin`",
+         but the actual share is 50%; for example, 175.136.192.0/24 gets `sin`",
         "21:8: error: `play.live.example.com.` A: expected at least 60% of matching clients to get \
-         `region:europe`, but 50% do; for example, 175.136.192.0/24 gets `sin`",
+         `region:europe`, but the actual share is 50%; for example, 175.136.192.0/24 gets `sin`",
     ];
     assert_eq!(lines[..3], expected, "{lines:#?}");
     assert!(
         lines[3].starts_with("31:8: error: ")
-            && lines[3].contains(" with `*` down: expected all matching clients to get `*`, but 0% do")
+            && lines[3].contains(
+                " with `*` down: expected all matching clients to get `*`, but the actual share is 0%"
+            )
     );
     assert!(lines[3].contains("gets unhealthy nodes in ") && lines.len() == 4, "{lines:#?}");
 }

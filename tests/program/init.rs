@@ -230,7 +230,7 @@ fn interactive_init_prompts_again_after_invalid_input() {
     let (code, output) = run_init_interactive(dir.path(), keys);
     assert_eq!(code, 0, "{output}");
     for part in [
-        "is not a valid domain name",
+        "invalid domain name",
         "at least one cluster",
         "cluster `gru` already exists",
         "did you mean `Munich`",
@@ -275,7 +275,7 @@ fn existing_files_are_replaced_only_with_force_and_are_backed_up() {
     let (code, output) =
         run_init(dir, "--zone tv.example.com --cluster sin=192.0.2.11 --service watch --force");
     assert!(
-        code == 1 && output.contains("move the existing zones' files"),
+        code == 1 && output.contains("move the existing zone files"),
         "the other zone's health check would be removed: {output}"
     );
     assert_check_is_clean(dir);
@@ -291,16 +291,12 @@ fn invalid_flags_are_reported_with_a_hint_and_nothing_is_written() {
         ("--cluster sin", 2, "expected NAME=NODES"),
         ("--cluster sin=", 2, "at least one node"),
         ("--cluster sin=192.0.2.1:80", 2, "use `192.0.2.1`"),
-        ("--cluster sin=127.0.0.1", 2, "use `192.0.2.11@127.0.0.1:8011`"),
+        ("--cluster sin=127.0.0.1", 2, "such as `192.0.2.11@127.0.0.1:8011`"),
         ("--cluster sin=192.0.2.1 --place sim=Paris", 2, "--place sim: unknown cluster"),
         ("--cluster sin=192.0.2.1 --place sin=103.82,1.35", 2, "latitude first, as in `1.35,103.82`"),
         ("--cluster sin=192.0.2.1 --service play=hls", 2, "require the path of a stream"),
         ("--cluster sin=192.0.2.1 --service play=srt", 2, "requires a port"),
-        (
-            "--cluster sin=192.0.2.1 --nameserver ns1.live.example.com",
-            2,
-            "specify the nameserver's IP address",
-        ),
+        ("--cluster sin=192.0.2.1 --nameserver ns1.live.example.com", 2, "specify its IP address"),
         ("--cluster sin=192.0.2.1 --cluster fra=192.0.2.1", 1, "already used by node `sin-1`"),
     ] {
         let (code, output) = run_init(dir.path(), &format!("{ZONE_FLAG} {flags}"));

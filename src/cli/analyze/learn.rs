@@ -108,7 +108,7 @@ impl LearnArgs {
         let LearnedRttTable { rows, stats } = learn_rtt_table(samples, &locations, &inventory, ROWS_MAX);
         summary += &format_learn_summary(&stats, &inventory);
         if rows.is_empty() {
-            return Err(format!("no usable RTT samples; no table written\n{}", summary.trim_end()));
+            return Err(format!("cannot generate a table: no usable RTT samples\n{}", summary.trim_end()));
         }
         let mut success_message =
             format!("generated an RTT table with {}\n", format_count(rows.len(), "row"));
@@ -162,8 +162,8 @@ fn format_learn_summary(stats: &LearnStats, inventory: &Inventory) -> String {
     }
     if *dropped_rows > 0 {
         summary += &format!(
-            "dropped {} to stay within the limit of {ROWS_MAX} rows, starting with the carriers that have \
-             the fewest networks\n",
+            "dropped {} to stay within the limit of {ROWS_MAX} rows; carriers with the fewest networks were \
+             dropped first\n",
             format_count(*dropped_rows, "row")
         );
     }

@@ -97,8 +97,8 @@ impl DrainArgs {
         match entries.max_by_key(|entry| entry.fleet) {
             Some(entry) if entry.fleet == is_in_fleet => Ok(entry),
             Some(_) => Err(format!(
-                "cannot wait for {resolved}: the other nameservers still return its nodes, because this \
-                 one is not connected to its fleet; run the command on another nameserver"
+                "cannot wait for {resolved}: the override does not apply to the rest of the fleet because \
+                 this nameserver is disconnected; run the command on another nameserver"
             )),
             None => Err(format!("the override for {resolved} was cleared or has expired")),
         }

@@ -53,14 +53,14 @@ impl AwaitedOverride {
         });
         let entry = entry.ok_or_else(|| {
             format!(
-                "not safe to stop {target}: its `{verdict}` override was cleared, was replaced or has expired"
+                "not safe to stop {target}: its `{verdict}` override was cleared or replaced, or has expired"
             )
         })?;
         match &entry.progress {
             None => Err("the running server does not support `--wait`; upgrade and restart it".to_owned()),
             Some(progress) if progress.in_rotation.is_empty() => Ok(progress),
             Some(progress) => Err(format!(
-                "not safe to stop {target}: {}, because some clients have no other healthy node or a newer \
+                "not safe to stop {target}: {}; either some clients have no other healthy node, or a newer \
                  `up` override applies",
                 progress.describe_rotation()
             )),
@@ -106,7 +106,7 @@ async fn poll_progress(
     loop {
         let request = request_json::<Vec<OverrideStatus>>(socket, "GET", "/overrides", String::new());
         let reply = tokio::time::timeout(REQUEST_TIMEOUT, request).await;
-        let remaining = match reply.unwrap_or_else(|_| Err("the server does not respond".to_owned())) {
+        let remaining = match reply.unwrap_or_else(|_| Err("the server is not responding".to_owned())) {
             Ok(overrides) => {
                 last_reply = Instant::now();
                 report_progress(change, awaited, &overrides)?

@@ -248,7 +248,7 @@ pub(crate) fn format_fleet_status(status: &Value, use_color: bool) -> String {
     }
     if let Some(reason) = fleet["outside"].as_str() {
         let (server, since) = (json_str(fleet, "server"), json_str(fleet, "outside_since"));
-        return format!("{server} has been running standalone, outside its fleet, since {since}: {reason}\n");
+        return format!("{server} has been running standalone since {since}: {reason}\n");
     }
     let servers = json_array(fleet, "servers");
     let mut rows = vec![
@@ -297,10 +297,9 @@ pub(crate) fn format_fleet_status(status: &Value, use_color: bool) -> String {
         (_, 0, 0, differ) if differ.contains(&"records") => {
             format!("the fleet is inconsistent ({nameservers}); differences: {differences}")
         }
-        (_, 0, 0, _) => format!(
-            "all changes are replicated ({nameservers}), but the following differ: \
-                                 {differences}"
-        ),
+        (_, 0, 0, _) => {
+            format!("all changes are replicated ({nameservers}), but there are differences in {differences}")
+        }
         (_, 0, unreachable, _) => format!("{unreachable} of {} nameservers cannot be reached", servers.len()),
         (_, lagging, ..) => format!("replication is behind on {lagging} of {} nameservers", servers.len()),
     };

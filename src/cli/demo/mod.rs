@@ -161,7 +161,7 @@ fn print_welcome(server: &Server, demo_dir: &DemoDir, is_first: bool, player: Op
         "\x20 steerdns status{flag}                               # service status and active alerts\n\
          \x20 steerdns explain play.live.example.com --client 175.139.142.7{flag}\n\
          \x20 steerdns explain play.live.example.com --client 177.32.10.7 --down gru{flag}   # Brazil with São Paulo down\n\
-         \x20 steerdns drain sin-1 --reason \"new disk\"{flag}      # remove from rotation; undo with `steerdns undrain sin-1`\n\
+         \x20 steerdns drain sin-1 --reason \"new disk\"{flag}      # remove from rotation; undo with `steerdns clear sin-1`\n\
          \x20 steerdns top{flag}                                  # live view\n\n\
          Commands for this terminal:\n\
          \x20 kill sin-1      Stop a node, so that it refuses connections (`kill gru` stops the São Paulo cluster)\n\

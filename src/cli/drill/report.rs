@@ -80,16 +80,16 @@ impl LiveDrillReport {
             None => faults.push("not all addresses were removed from rotation".to_owned()),
             Some(removed) if removed > ttl_secs => {
                 faults.push(format!(
-                    "the last address was removed from rotation after {removed:.1}s, which is longer than \
-                     the TTL of {ttl_secs}s"
+                    "removing all addresses from rotation took {removed:.1}s, which is longer than the TTL \
+                     of {ttl_secs}s"
                 ));
             }
             Some(_) => {}
         }
         if let Some(last) = self.last_answer_s.filter(|last| *last > ttl_secs) {
             faults.push(format!(
-                "a DNS response still contained the address of a failed node after {last:.1}s, which is \
-                 longer than the TTL of {ttl_secs}s"
+                "the address of a failed node was still being returned after {last:.1}s, which is longer \
+                 than the TTL of {ttl_secs}s"
             ));
         }
         if self.unanswered > 0 {
@@ -122,7 +122,7 @@ impl LiveDrillReport {
             ("time until down", seconds(self.down_s)),
             ("time until removed from rotation", seconds(self.removed_s)),
             ("last DNS response with a failed node", seconds(self.last_answer_s)),
-            ("time until expired from caches", seconds(self.last_cached_s)),
+            ("time until cached answers expire", seconds(self.last_cached_s)),
             ("lowest TTL of the affected services", ttl),
             ("recovery time after the drill ended", seconds(self.recovery_s)),
             ("DNS queries (sent, unanswered)", format!("{}, {}", self.queries_sent, self.unanswered)),

@@ -244,8 +244,8 @@ impl HistoryCollection {
                 Err(reason) => self.missing.push((
                     name,
                     format!(
-                        "failed to fetch the history ({reason}); export it on that \
-                                          nameserver and pass the file to --with"
+                        "failed to fetch the history ({reason}); export the history on \
+                                          that nameserver and pass the file to --with"
                     ),
                 )),
             }

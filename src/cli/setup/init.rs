@@ -232,7 +232,7 @@ impl InitArgs {
         let examples = match starter.nameservers.is_empty() {
             true => format!(
                 ".\nThe addresses are placeholders; replace them with your nameservers' addresses, both \
-                 here and in zones/{zone}.zone"
+                 in the records below and in zones/{zone}.zone"
             ),
             false => String::new(),
         };

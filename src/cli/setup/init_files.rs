@@ -62,8 +62,7 @@ pub(crate) fn validate_files(dir: &Path, files: &[(PathBuf, String)]) -> Result<
     let hint = match diagnostics.iter().all(is_in_generated_file) {
         true => "",
         false => {
-            "; move the existing zones' files out of the directory, or choose another directory with \
-                  `--into`"
+            "; move the existing zone files out of the directory, or choose another directory with `--into`"
         }
     };
     let rendered = render::render_diagnostics(&diagnostics, render::DiagnosticFormat::Full);

@@ -20,10 +20,8 @@ pub(crate) fn prompt_for_missing(starter: &mut InitConfig, input: &mut impl BufR
         }
     }
     if starter.services.is_empty() {
-        let question = format!(
-            "\nService name that clients query (the label before .{}) [{DEFAULT_SERVICE}]",
-            starter.zone
-        );
+        let question =
+            format!("\nService name (clients will query NAME.{}) [{DEFAULT_SERVICE}]", starter.zone);
         let name = prompt_until_valid(input, &question, |name| {
             input::parse_service(non_empty_or(name, DEFAULT_SERVICE))
         })?

@@ -192,8 +192,8 @@ impl ManagedZone {
         match keys.is_empty() {
             false => Ok(keys),
             true => Err(format!(
-                "zone {} has no keys yet. The server generates them when it loads the zone with \
-                 `sign = true`; if the zone was signed before, import or restore its keys first",
+                "zone {} has no keys yet; set `sign = true` and reload the server to generate keys. If the \
+                 zone was previously signed, import or restore its existing keys first",
                 self.origin
             )),
         }
@@ -407,8 +407,8 @@ fn start_rollover(zone: &ManagedZone, roll_zsk: bool) -> Result<String, String> 
         // With the double-DS method, the new key is published only after the parent has both DS records.
         let instruction = match times.is_published(now) {
             true => {
-                "wait until `steerdns key ds` lists the following DS record, then use it to replace \
-                     the old record"
+                "wait until `steerdns key ds` lists the following DS record, then replace the old DS \
+                     record with it"
             }
             false => {
                 "add this DS record now, and keep the old record until `steerdns key ds` no longer lists it"

@@ -120,8 +120,8 @@ impl RestoreArgs {
         }
         for path in plan.missing_databases() {
             output += &format!(
-                "the database `{}` is neither on this machine nor in the backup; copy it to that path before \
-                 starting the server\n",
+                "database `{}` does not exist and is not in the backup; copy the database to that path \
+                 before starting the server\n",
                 path.display()
             );
         }

@@ -218,7 +218,7 @@ fn parse_cluster_table(
         enforce_max_count(
             count,
             FAMILY_ADDRESSES_MAX,
-            "addresses of one IP version in a cluster",
+            "addresses per address family in a cluster",
             &span,
             diagnostics,
         );

@@ -72,8 +72,10 @@ pub fn has_errors(diagnostics: &[Diagnostic]) -> bool {
 pub(crate) fn downgrade_errors(diagnostics: &mut [Diagnostic]) {
     for diagnostic in diagnostics.iter_mut().filter(|diagnostic| diagnostic.severity == Severity::Error) {
         diagnostic.severity = Severity::Warning;
-        diagnostic.message =
-            format!("{} (this becomes an error once the nodes have public addresses)", diagnostic.message);
+        diagnostic.message = format!(
+            "{} (this warning becomes an error once the nodes have public addresses)",
+            diagnostic.message
+        );
     }
 }
 

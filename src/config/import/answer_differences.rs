@@ -48,7 +48,7 @@ pub(super) fn ensure_all_clients_answered(service: &mut ImportedService, diagnos
     let last: Vec<String> = last.collect();
     service.rules = rules;
     let outcome = match &last[..last.len().min(MAX_LISTED)] {
-        _ if has_catch_all => "the answer of the next matching rule".into(),
+        _ if has_catch_all => "the answer from the next matching rule".into(),
         [only] => only.clone(),
         several => format!("the nearest of {}", join_with_and(several)),
     };
@@ -165,7 +165,7 @@ pub(super) fn choose_answer_count(service: &ImportedService, diagnostics: &mut V
     };
     if service.sites.iter().any(is_several) {
         let message =
-            format!("`{}` has a weighted group whose addresses are returned together", service.owner);
+            format!("`{}` has a weighted group that returns multiple addresses in one answer", service.owner);
         warn(message, "steerdns returns one address per answer, chosen by weight".into());
     }
     min_limit

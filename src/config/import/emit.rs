@@ -94,7 +94,7 @@ pub(super) fn render_server_toml(databases: &[(PathBuf, bool)], banner: &str) ->
         let missing = paths(false).replace('\n', "\n# ");
         write!(
             out,
-            "# The source's GeoIP database was not found on this machine, so the built-in country table is used.\n\
+            "# The GeoIP database in the source configuration was not found, so the built-in country table is used.\n\
              # [geoip]\n# databases = {missing}\n\n"
         )
         .expect("writing to a String cannot fail");
@@ -254,7 +254,7 @@ fn render_policy(policy: &OutputPolicy, all_clusters: &[OutputCluster]) -> Strin
         false => write_key_value(&mut out, "clusters", &keys(&policy.clusters, "clusters = ".len())),
     }
     if !policy.ecs {
-        out += "ecs = false                 # imported setting; set to true to locate clients by EDNS Client Subnet\n";
+        out += "ecs = false                 # as in the source configuration; set to true to use EDNS Client Subnet\n";
     }
     let share = |share: &[(usize, u16)]| {
         let shares = share

@@ -169,8 +169,8 @@ pub(super) fn split_sites_by_target(service: &mut ImportedService, diagnostics: 
     }
     if has_lost_weights {
         warn(
-            "has weights that cannot be imported, because the weighted targets are selected by failover \
-             order or by distance",
+            "has weights that cannot be imported, because steerdns selects these targets by failover order \
+             or distance",
             "the targets are imported in failover order, highest weight first; to split traffic between \
              them, add a rule with `share`",
         );

@@ -82,18 +82,22 @@ pub(super) fn guess_site_location(
     if let Some(city) = cities::find_hub_in_name(&site.name) {
         return guess((city.point(), format!("{}, inferred from the name", city.name)), true);
     }
-    let candidate = preferred_area
-        .map(|(code, point)| (point, format!("guessed: {code}, because clients there prefer this cluster")));
+    let candidate = preferred_area.map(|(code, point)| {
+        (point, format!("guessed as {code}, because clients in that area prefer this cluster"))
+    });
     let candidate = candidate.or_else(|| {
         let country = registered?;
         Some((
             countries::country_point(country)?,
-            format!("guessed: {country}, where the addresses are registered"),
+            format!("guessed as {country}, because the addresses are registered in that country"),
         ))
     });
     let candidate = candidate.or_else(|| {
         let continent = continent?;
-        Some((population_center(continent), format!("guessed: the center of {}", continent.code())))
+        Some((
+            population_center(continent),
+            format!("guessed as the population center of continent {}", continent.code()),
+        ))
     });
     guess(
         candidate
@@ -117,5 +121,5 @@ fn population_center(continent: Continent) -> GeoPoint {
 
 /// Creates a point from a latitude and longitude. Panics if either is out of range.
 fn point_from_degrees(lat: f64, lon: f64) -> GeoPoint {
-    GeoPoint::new(lat, lon).expect("the coordinates should be in range")
+    GeoPoint::new(lat, lon).expect("hard-coded coordinates should be a valid latitude and longitude")
 }

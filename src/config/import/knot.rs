@@ -182,7 +182,7 @@ fn load_with_includes(
         let paths: Vec<PathBuf> = paths.unwrap_or_else(|reason| {
             diagnostics.push(include.warning(
                 reason,
-                "if the included files define zones, copy them next to the configuration file",
+                "if the included files define zones, copy those files to the configuration file's directory",
             ));
             Vec::new()
         });

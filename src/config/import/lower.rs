@@ -368,5 +368,5 @@ pub(super) fn unique_key(key: &str, is_taken: impl Fn(&str) -> bool) -> String {
     std::iter::once(key.to_owned())
         .chain(numbered)
         .find(|key| !is_taken(key))
-        .expect("an unbounded range should contain an unused suffix")
+        .expect("cannot generate a unique key for the imported configuration: no numeric suffix is available")
 }

@@ -274,7 +274,7 @@ fn remove_static_addresses(zone: &mut ImportedZone, diagnostics: &mut Vec<Diagno
         let addresses: Vec<String> = addresses.chain(aliases).collect();
         if !addresses.is_empty() {
             let message = format!(
-                "`{owner}` is steered, but also has static records for {}",
+                "`{owner}` is imported as a service, but also has static records that point to {}",
                 format_list(&addresses, "and")
             );
             let diagnostic = Diagnostic::warning(span, message);

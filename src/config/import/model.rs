@@ -277,8 +277,10 @@ pub(super) fn add_service(
     };
     let span = service.span.clone();
     if !other.merge_other_family(service) {
-        let message =
-            format!("cannot merge the A and AAAA records for `{}`: too many different rules", other.owner);
+        let message = format!(
+            "cannot merge the A and AAAA records for `{}`: the result would have too many routing rules",
+            other.owner
+        );
         diagnostics.push(
             Diagnostic::warning(span, message)
                 .with_hint("only the first record type is imported; add the other type manually"),

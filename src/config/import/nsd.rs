@@ -154,8 +154,10 @@ fn load_with_includes(
                 return Err(Diagnostic::error(span, "includes are circular or nested too deeply"));
             }
             let include_warning = |reason| {
-                Diagnostic::warning(span.clone(), reason)
-                    .with_hint("if the included files define zones, copy them next to the configuration file")
+                Diagnostic::warning(span.clone(), reason).with_hint(
+                    "if the included files define zones, copy those files to the configuration file's \
+                         directory",
+                )
             };
             for path in loader
                 .expand_glob(&source.path, value)

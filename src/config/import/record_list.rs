@@ -123,8 +123,8 @@ impl ImportedZoneBuilder {
             let message =
                 format!("zone `{origin}` has no NS records in the source, because the provider manages them");
             let hint = format!(
-                "added `{label}` as a placeholder; replace it with the names and addresses of your \
-                 nameservers"
+                "`{label}` was added as a placeholder nameserver; replace it with the names \
+         and addresses of your own nameservers"
             );
             diagnostics.push(Diagnostic::warning(span.clone(), message).with_hint(hint));
         }

@@ -132,19 +132,21 @@ impl PathRelocator {
             let (configured, actual) = (configured.display(), actual.display());
             match is_moved {
                 true => global_warning(format!(
-                    "read {names} from `{actual}` instead of the configured directory `{configured}`"
+                    "using {names} from `{actual}` instead of the configured directory \
+         `{configured}`"
                 ))
                 .with_hint(
                     "if the old server's files are elsewhere, set `--root` to the directory that \
                      corresponds to `/` on that server",
                 ),
                 false => global_warning(format!(
-                    "read {names} from `{configured}` on this machine, because no copy was found next to the \
-                     configuration"
+                    "using {names} from `{configured}` on this machine, because no copy was found \
+         next to the imported configuration"
                 ))
                 .with_hint(
-                    "if the configuration is from another machine, copy the files it refers to into the \
-                     same directory; to use the local files without this warning, pass `--root /`",
+                    "if the configuration comes from another machine, copy the referenced files \
+         into the directory that contains the configuration; to use the local files \
+         without this warning, pass `--root /`",
                 ),
             }
         })

@@ -88,10 +88,11 @@ fn drop_invalid_addresses(service: &mut ImportedService, diagnostics: &mut Vec<D
             for address in node.addresses.extract_if(.., |address| !is_usable(address)) {
                 let message =
                     format!("`{}` returns `{address}`, which is not a valid node address", service.owner);
-                diagnostics.push(Diagnostic::warning(service.span.clone(), message).with_hint(
-                    "the address is not imported; clients receive the remaining addresses \
-                                    instead",
-                ));
+                diagnostics.push(
+                    Diagnostic::warning(service.span.clone(), message).with_hint(
+                        "the address is not imported; clients receive only the remaining addresses",
+                    ),
+                );
             }
         }
         site.nodes.retain(|node| !node.addresses.is_empty() || node.target.is_some());

@@ -33,7 +33,8 @@ pub(super) fn parse_single_document(source: &Arc<SourceFile>) -> Result<SourceVa
                 "unexpected data after the first JSON value",
             );
             return Err(diagnostic.with_hint(
-                "each file must contain one JSON value; combine several into a list with `jq --slurp`",
+                "each file must contain exactly one JSON value; use `jq --slurp` to combine \
+         multiple values into a list",
             ));
         }
     }

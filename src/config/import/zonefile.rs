@@ -260,7 +260,7 @@ pub(super) fn parse_record_lines(
     let file = parse_zone_file(
         &source,
         origin,
-        &mut |_, _| Err("includes are not supported here".into()),
+        &mut |_, _| Err("`$INCLUDE` is not supported in imported records".into()),
         &mut zone_diagnostics,
     );
     let line_index = LineIndex::new(&source.text);
@@ -347,7 +347,7 @@ fn render_original(zone: &ImportedZone) -> Option<String> {
         let reparsed = parse_zone_file(
             &source,
             &zone.origin,
-            &mut |_, _| Err("includes are not supported here".into()),
+            &mut |_, _| Err("`$INCLUDE` is not supported in a generated zone file".into()),
             &mut zone_diagnostics,
         );
         !has_errors(&zone_diagnostics) && reparsed.records == zone.records
@@ -366,7 +366,7 @@ pub(super) fn render_zone_file(zone: &ImportedZone, banner: &str) -> Result<Stri
     parse_zone_file(
         &source,
         &zone.origin,
-        &mut |_, _| Err("includes are not supported here".into()),
+        &mut |_, _| Err("`$INCLUDE` is not supported in a generated zone file".into()),
         &mut zone_diagnostics,
     );
     match zone_diagnostics.into_iter().find(|diagnostic| diagnostic.severity == Severity::Error) {

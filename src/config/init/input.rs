@@ -47,16 +47,19 @@ pub fn parse_host_name(text: &str) -> Result<String, String> {
     let bare = text.strip_suffix('.').unwrap_or(text);
     let name = idn::to_ascii_name(bare).unwrap_or_else(|| bare.into()).to_ascii_lowercase();
     let invalid_name = |reason: String| {
-        format!("`{}` is not a valid domain name (such as `live.example.com`): {reason}", format_value(text))
+        format!(
+            "invalid domain name `{}`: {reason}; use a name such as `live.example.com`",
+            format_value(text)
+        )
     };
     if let Some(problem) = name.split('.').find_map(invalid_key_reason) {
         return Err(invalid_name(format!("a label {problem}")));
     }
     Name::parse(&name, Some(&Name::root())).map_err(|problem| invalid_name(problem.to_string()))?;
     match name.rsplit_once('.') {
-        None => Err(invalid_name("it has only one label".into())),
+        None => Err(invalid_name("the name has only one label".into())),
         Some((_, tld)) if tld.bytes().all(|byte| byte.is_ascii_digit()) => {
-            Err(invalid_name("it ends in a number".into()))
+            Err(invalid_name("the last label is a number".into()))
         }
         Some(_) => Ok(name),
     }
@@ -75,7 +78,7 @@ pub fn parse_cluster_name(name: &str) -> Result<(String, Option<InitLocation>), 
         Some(problem) => match resolve_city(name) {
             Ok(city) => Ok((city.airport_code().into(), Some(InitLocation::City(city)))),
             Err((message, hint)) if cities::find_by_name(name).len() > 1 => Err(format!("{message}; {hint}")),
-            Err(_) => Err(format!("the cluster name is not a known city and {problem}")),
+            Err(_) => Err(format!("the cluster name {problem}, and it does not match a known city")),
         },
     }
 }
@@ -84,8 +87,8 @@ pub fn parse_cluster_name(name: &str) -> Result<(String, Option<InitLocation>), 
 pub fn missing_location_message(key: &str) -> String {
     let suggestion = suggest_city(key).map(|name| format!(" (did you mean `{name}`?)")).unwrap_or_default();
     format!(
-        "cannot infer a location from the name{suggestion}; add `--place {key}=CITY` or \
-         `--place {key}=LATITUDE,LONGITUDE`"
+        "cannot infer a location from the cluster name{suggestion}; add `--place \
+         {key}=CITY` or `--place {key}=LATITUDE,LONGITUDE`"
     )
 }
 
@@ -123,8 +126,9 @@ fn parse_node(text: &str) -> Result<InitNode, String> {
     let addresses = parse_addresses(served)?;
     if let Some(local) = addresses.iter().find(|address| address.is_loopback()) {
         return Err(format!(
-            "clients cannot reach the loopback address `{local}`; to test a node on this machine, use \
-             `192.0.2.11@127.0.0.1:8011`, where the probe address follows the `@`"
+            "clients cannot reach the loopback address `{local}`; to test a node on this \
+         machine, specify it as `ADDRESS@PROBE_ADDRESS`, such as \
+         `192.0.2.11@127.0.0.1:8011`"
         ));
     }
     match probe {
@@ -146,9 +150,10 @@ fn parse_node(text: &str) -> Result<InitNode, String> {
 pub fn parse_nameservers(text: &str, zone: &str) -> Result<Vec<InitNameserver>, String> {
     let parse_entry = |text: &str| match (parse_addresses(text), parse_host_name(text)) {
         (Ok(addresses), _) => Ok(InitNameserver::InZone(addresses)),
-        (_, Ok(name)) if format!(".{name}").ends_with(&format!(".{zone}")) => {
-            Err(format!("`{name}` is inside the zone: specify the nameserver's IP address instead"))
-        }
+        (_, Ok(name)) if format!(".{name}").ends_with(&format!(".{zone}")) => Err(format!(
+            "nameserver `{name}` is inside the zone; specify its IP address instead of \
+         its hostname"
+        )),
         (_, Ok(name)) => Ok(InitNameserver::External(name)),
         (Err(message), Err(_)) => Err(message),
     };
@@ -188,7 +193,7 @@ pub fn parse_service(text: &str) -> Result<InitService, String> {
     else {
         let kinds = format_list(&KINDS.map(|(kind, ..)| kind), "or");
         return Err(format!(
-            "unknown health check kind `{}`: expected a port or one of {kinds}",
+            "unknown health check kind `{}`: expected a port number or one of {kinds}",
             format_value(kind_name)
         ));
     };

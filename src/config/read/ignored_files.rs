@@ -64,7 +64,8 @@ pub(super) fn lint_zone_file_name(directory: &SpannedValue<PathBuf>, stem: &str)
     let guess = ZoneGuess::from_file_name(stem)
         .filter(|guess| guess.stem != stem && (has_invalid_tld || guess.network.is_some()))?;
     let message = format!(
-        "`{}` is named after a zone that no client will query",
+        "`{}` defines a zone that will receive no queries, because the file name is \
+         used as the zone name",
         format_path(directory, &format!("{stem}.zone"))
     );
     Some(Diagnostic::note(directory.span.clone(), message).with_hint(guess.rename_hint()))
@@ -243,11 +244,12 @@ impl IgnoredFileScanner<'_> {
         }
         let Some(first) = files.first() else {
             let note = note(
-                "is ignored because it is a directory, is a broken symlink, or has a name that is not \
+                "is ignored because it is a directory or a broken symlink, or because its name is not \
                  valid UTF-8"
                     .into(),
             );
-            return has_config_extension(name).then(|| note.with_hint("replace it with a regular file"));
+            return has_config_extension(name)
+                .then(|| note.with_hint("replace this directory entry with a regular file"));
         };
         let message = format!(
             "contains `{}`{}, but subdirectories are not loaded",

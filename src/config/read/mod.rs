@@ -130,7 +130,8 @@ impl ConfigReader<'_> {
                 );
                 self.report_file_error(
                     message,
-                    "if the server was started with `[git]`, restart it to stop using the repository",
+                    "if the server was started with a `[git]` section, restart the server to stop \
+         using the repository",
                 );
                 return None;
             }
@@ -205,7 +206,8 @@ impl ConfigReader<'_> {
             }
             if let Some(ascii) = idn::to_ascii_name(stem).filter(|_| !stem.is_ascii()) {
                 let message = format!(
-                    "`{}` is named after a zone that no client will query",
+                    "`{}` defines a zone that will receive no queries, because the name contains \
+         non-ASCII characters",
                     format_value(&path.to_string_lossy())
                 );
                 let hint =
@@ -281,7 +283,10 @@ impl ConfigReader<'_> {
         let ids: BTreeMap<&str, ClusterId> = ids.map(|(id, cluster)| (&*cluster.key.value, id)).collect();
         for path in dedup_paths(policies.iter().filter_map(|policy| policy.rtt.as_ref())) {
             let Some(source) = self.read_table_source(path) else {
-                let last = self.diagnostics.last_mut().expect("the read failure was just reported");
+                let last = self
+                    .diagnostics
+                    .last_mut()
+                    .expect("a failed read of an RTT table should have added a diagnostic");
                 last.external_file = Some(path.value.to_string_lossy().into());
                 continue;
             };
@@ -330,8 +335,8 @@ impl ConfigReader<'_> {
                     let is_token = server.access.tokens.iter().any(|token| token.file.value == path.value);
                     if let Some(diagnostic) = self.diagnostics.last_mut().filter(|_| is_token) {
                         diagnostic.hint = Some(
-                            "deleting a token file does not revoke the token; to revoke it, also remove \
-                             its entry from steerdns.toml"
+                            "deleting a token file does not revoke the token; also remove the token's \
+         entry from steerdns.toml"
                                 .into(),
                         );
                     }

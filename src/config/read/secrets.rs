@@ -67,7 +67,7 @@ pub(crate) fn parse_tsig_key_file(bytes: &[u8], name: &Name) -> Result<TsigKeyFi
     let mut keys: Vec<(TsigKeyFile, Option<&str>)> = vec![Default::default()];
     let mut tokens = tokenize_key_file(&text);
     while let Some(token) = tokens.next() {
-        let (last, secret) = keys.last_mut().expect("`keys` starts with one entry");
+        let (last, secret) = keys.last_mut().expect("the list of parsed TSIG keys should never be empty");
         match token.to_ascii_lowercase().as_str() {
             "key" | "id:" | "name:" => {
                 keys.push((

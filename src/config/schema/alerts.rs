@@ -49,7 +49,7 @@ pub(super) static ALERT: TableSchema = TableSchema::new(&[
         Text("URL", "https://wiki.example.com/steerdns/runbook.html"),
         DEFAULT_RUNBOOK_PATH,
         "Runbook URL to include in alerts. `{{alert}}` expands to the alert name. If the URL has no \
-         placeholder, the lowercase name is appended as a `#` fragment.",
+         placeholder, the alert name is appended in lowercase as a `#` fragment.",
     ),
     optional_key(
         "to",
@@ -93,7 +93,8 @@ static RECEIVER: TableSchema = TableSchema::new(&[
         "regions",
         NonEmptyList(&Text("region", "southeast-asia")),
         "",
-        "Send cluster alerts only for these regions. Global alerts, such as `AllDown`, are still sent.",
+        "Regions to send cluster alerts for. Global alerts, such as `AllDown`, are sent regardless of \
+         this setting.",
     ),
     optional_key(
         "send_resolved",
@@ -118,11 +119,13 @@ static RECEIVER: TableSchema = TableSchema::new(&[
         "wecom",
         "email",
     ]),
-    required_key("url", URL, "Endpoint URL. Use `{{token}}` in place of a secret.").for_kinds(&[
-        "alertmanager",
-        "webhook",
-        "slack",
-    ]),
+    required_key(
+        "url",
+        URL,
+        "Endpoint URL. If the URL contains a secret, replace the secret with `{{token}}` and store it in \
+         `token_file`.",
+    )
+    .for_kinds(&["alertmanager", "webhook", "slack"]),
     optional_key(
         "url",
         URL,
@@ -130,9 +133,13 @@ static RECEIVER: TableSchema = TableSchema::new(&[
         "Events API URL. Change this for a compatible service, such as Flashduty.",
     )
     .for_kinds(&["pagerduty"]),
-    required_key("url", URL, "Bot URL, with `{{token}}` in place of the token or key.")
-        .for_kinds(CHAT_BOT_KINDS)
-        .with_example("\"https://oapi.dingtalk.com/robot/send?access_token={{token}}\""),
+    required_key(
+        "url",
+        URL,
+        "Webhook URL of the chat bot. Replace the token or key in the URL with `{{token}}`.",
+    )
+    .for_kinds(CHAT_BOT_KINDS)
+    .with_example("\"https://oapi.dingtalk.com/robot/send?access_token={{token}}\""),
     optional_key(
         "headers",
         Map("X-Api-Key", &Secret("text", "value")),
@@ -168,15 +175,15 @@ static RECEIVER: TableSchema = TableSchema::new(&[
         "mobiles",
         List(&Text("phone number", "13800000000")),
         "",
-        "Phone numbers of up to 64 group members to mention, or `@all` to mention everyone. For Feishu, \
-         use `open_ids` instead.",
+        "Phone numbers of up to 64 group members to mention in notifications, or `@all` to mention \
+         everyone. For Feishu, use `open_ids` instead.",
     )
     .for_kinds(CHAT_BOT_KINDS),
     optional_key(
         "open_ids",
         List(&Text("user ID", "ou_7d8a6e6d")),
         "",
-        "IDs of up to 64 group members to mention, or `all` to mention everyone.",
+        "IDs of up to 64 group members to mention in notifications, or `all` to mention everyone.",
     )
     .for_kinds(&["feishu"]),
     required_key(
@@ -220,14 +227,16 @@ static RECEIVER: TableSchema = TableSchema::new(&[
         "expect",
         ValueType::Table(&EXPECT),
         "",
-        "Response that confirms delivery. Set this if the service reports errors with status 200.",
+        "Conditions that the response must meet for a notification to count as delivered. Set this if the \
+         service reports errors with status 200.",
     )
     .for_kinds(HTTP_KINDS),
     optional_key(
         "expect",
         ValueType::Table(&EXPECT),
         "",
-        "Output that confirms delivery. Set this if the program exits with status 0 even when it fails.",
+        "Conditions that the program's output must meet for a notification to count as delivered. Set \
+         this if the program exits with status 0 even when it fails.",
     )
     .for_kinds(&["exec"]),
     required_key("server", Text("host[:port]", "smtp.example.com"), "SMTP server.").for_kinds(&["email"]),
@@ -264,7 +273,12 @@ static RECEIVER: TableSchema = TableSchema::new(&[
 ]);
 
 pub(super) static EXPECT: TableSchema = TableSchema::new(&[
-    optional_key("status", STATUS_CODES, "200-299", "Accepted HTTP status codes. Not valid for `exec`."),
+    optional_key(
+        "status",
+        STATUS_CODES,
+        "200-299",
+        "Accepted HTTP status codes. This key is not valid for `exec` receivers.",
+    ),
     optional_key(
         "body",
         Text("text", "queued"),

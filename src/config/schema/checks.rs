@@ -51,7 +51,7 @@ pub(super) static CHECK: TableSchema = TableSchema::new(&[
         "Port to probe. Defaults to 443 if `tls` is enabled, and to 80 otherwise.",
     )
     .for_kinds(&["hls", "flv", "whip"]),
-    optional_key("port", PORT, "", "Value of `${PORT}` in `command`.").for_kinds(&["exec"]),
+    optional_key("port", PORT, "", "Port number that replaces `${PORT}` in `command`.").for_kinds(&["exec"]),
     optional_key(
         "port",
         PORT,
@@ -103,7 +103,8 @@ pub(super) static CHECK: TableSchema = TableSchema::new(&[
         "hold_down_max",
         Duration("0s", "1d"),
         "10m",
-        "Maximum hold-down time. A failure within this time after recovery counts as a flap.",
+        "Maximum hold-down time. If a node fails again within this time after recovering, the failure \
+         counts as a flap.",
     )
     .for_kinds(PROBE_KINDS),
     required_key(
@@ -120,7 +121,8 @@ pub(super) static CHECK: TableSchema = TableSchema::new(&[
         "proxy_protocol",
         Enum(&["v1", "v2"]),
         "",
-        "PROXY protocol header to send, for listeners that require one.",
+        "Version of the PROXY protocol header to send. Set this if the probed listener requires the \
+         header.",
     )
     .for_kinds(TCP_KINDS),
     optional_key("method", Enum(&["GET", "HEAD"]), "GET", "Request method.").for_kinds(HTTP_KINDS),
@@ -190,11 +192,24 @@ pub(super) static CHECK: TableSchema = TableSchema::new(&[
         "connect",
         Boolean,
         "true",
-        "Connect to `app`. If `false`, the probe ends after the RTMP handshake.",
+        "Whether to connect to the application specified in `app`. If `false`, the probe ends after the \
+         RTMP handshake.",
     )
     .for_kinds(RTMP_KINDS),
-    optional_key("app", TEXT, "live", "Application that must accept the connection.").for_kinds(RTMP_KINDS),
-    optional_key("play", STREAM, "", "Stream that must deliver audio or video.").for_kinds(RTMP_KINDS),
+    optional_key(
+        "app",
+        TEXT,
+        "live",
+        "Name of the RTMP application to connect to. The server must accept the connection.",
+    )
+    .for_kinds(RTMP_KINDS),
+    optional_key(
+        "play",
+        STREAM,
+        "",
+        "Name of the stream to play. The probe passes only if the stream delivers audio or video.",
+    )
+    .for_kinds(RTMP_KINDS),
     optional_key(
         "publish",
         Secret("stream name", "probe"),
@@ -224,32 +239,44 @@ pub(super) static CHECK: TableSchema = TableSchema::new(&[
         "File containing the secret that replaces `${KEY}` in `path` and in header values.",
     )
     .for_kinds(HTTP_KINDS),
-    optional_key("live", Boolean, "true", "Require the playlist to advance.").for_kinds(&["hls"]),
+    optional_key(
+        "live",
+        Boolean,
+        "true",
+        "Whether to require that the playlist keeps receiving new segments.",
+    )
+    .for_kinds(&["hls"]),
     optional_key(
         "max_age",
         Duration("1s", "1h"),
         "",
-        "Maximum time the playlist may go without advancing. Defaults to three times the playlist's target \
-         duration.",
+        "Maximum time that the playlist can go without a new segment. Defaults to three times the \
+         playlist's target duration.",
     )
     .for_kinds(&["hls"]),
     optional_key(
         "tags",
         Integer(1, 1000),
         "1",
-        "Number of audio or video tags that the probe must receive. Increase this if the server sends \
-         cached tags first.",
+        "Number of FLV audio or video tags that the probe must receive. Increase this if the server sends \
+         cached tags before live data.",
     )
     .for_kinds(&["flv"]),
     optional_key(
         "post",
         Boolean,
         "false",
-        "Also open and close a session, instead of only sending `OPTIONS`.",
+        "Whether the probe opens and closes a session. If `false`, the probe sends only an `OPTIONS` \
+         request.",
     )
     .for_kinds(&["whip"]),
-    optional_key("token", Secret("bearer token", "probe"), "", "Bearer token for the session.")
-        .for_kinds(&["whip"]),
+    optional_key(
+        "token",
+        Secret("bearer token", "probe"),
+        "",
+        "Bearer token to send when opening a session.",
+    )
+    .for_kinds(&["whip"]),
     optional_key(
         "service",
         TEXT,
@@ -270,8 +297,8 @@ pub(super) static CHECK: TableSchema = TableSchema::new(&[
         "rejected",
         Enum(&["succeeds", "fails"]),
         "succeeds",
-        "Probe result if the server rejects `streamid`. If `publish` or `passphrase_file` is set, the \
-         default is `fails`.",
+        "Result of the probe when the server rejects the stream ID. If `publish` or `passphrase_file` is \
+         set, the default is `fails`.",
     )
     .for_kinds(&["srt"]),
     required_key("name", Text("name", "www.example.com"), "Name to query.").for_kinds(&["dns"]),
@@ -364,8 +391,8 @@ static LOAD: TableSchema = TableSchema::new(&[
         "json",
         &["prometheus"],
         Text("JSON pointer", "/network/outBps"),
-        "JSON pointer to the load value in the response body. Use `*` as a segment to average the values \
-         of all elements.",
+        "JSON pointer to the load value in the response body. Use `*` as a path segment to average the \
+         values of all elements at that level.",
     ),
     required_key_unless(
         "prometheus",
@@ -373,21 +400,25 @@ static LOAD: TableSchema = TableSchema::new(&[
         Text("metric", "node_load1"),
         "Time series that reports the node's load, for responses in the Prometheus text format.",
     ),
-    required_key("max", Number(0.0, f64::MAX, &[0.0]), "Value that represents a fully loaded node.")
-        .with_example("9e9"),
+    required_key(
+        "max",
+        Number(0.0, f64::MAX, &[0.0]),
+        "Load value at which a node is considered fully loaded.",
+    )
+    .with_example("9e9"),
     optional_key("rate", Boolean, "false", "Treat the value as a counter and use its per-second rate."),
     optional_key(
         "clients",
         Boolean,
         "false",
-        "Treat the value as the number of connected clients, which `steerdns status` shows and \
-         `steerdns drain --wait` waits for.",
+        "Whether the load value is the number of connected clients. If `true`, `steerdns status` shows \
+         this number, and `steerdns drain --wait` waits until the clients have disconnected.",
     ),
     optional_key(
         "baseline",
         Integer(0, 1_000_000),
         "0",
-        "With `clients`, the value that a node without clients reports. Set this to 1 if the value \
-         includes the health check's own connection.",
+        "Value that a node reports when it has no clients. This key applies only if `clients` is `true`. \
+         Set it to 1 if the node counts the health check's own connection.",
     ),
 ]);

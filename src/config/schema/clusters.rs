@@ -62,8 +62,8 @@ static CLUSTER: TableSchema = TableSchema::new(&[
         "target",
         Text("hostname", "play.cdn-a.example.net"),
         "",
-        "Hostname of a CDN that serves this cluster's clients in place of nodes. Any service that can \
-         select this cluster answers with a CNAME record. See [CDNs](routing.md).",
+        "Hostname of a CDN. Set this instead of defining nodes. Any service that can select this cluster \
+         answers with a CNAME record. See [CDNs](routing.md).",
     ),
     optional_key(
         "region",
@@ -188,8 +188,8 @@ static BALANCE: TableSchema = TableSchema::new(&[
         "low",
         CAPACITY_FRACTION,
         "0.8",
-        "Utilization, as a fraction of capacity, below which a cluster takes back the clients that it \
-         shed.",
+        "Utilization, as a fraction of capacity, below which clients that were moved to other clusters \
+         are moved back.",
     ),
     optional_key(
         "high",
@@ -216,8 +216,8 @@ static BALANCE: TableSchema = TableSchema::new(&[
         "follow",
         Duration("1s", "1d"),
         "30s",
-        "Time that clients need to follow a DNS change, which is the TTL plus the typical connection \
-         lifetime. Increase this if a cluster's utilization drops below `low` right after it sheds \
+        "Time for a DNS change to take effect for clients (the TTL plus the typical connection lifetime). \
+         Increase this if a cluster's utilization drops below `low` right after the cluster sheds \
          clients.",
     ),
     optional_key(

@@ -53,7 +53,7 @@ static EXPECT: TableSchema = TableSchema::new(&[
         "share",
         Number(0.0, 1.0, &[0.0]),
         "1",
-        "Minimum fraction of the tested clients that must be routed to a cluster or region in `gets`. \
-         Decrease this to tolerate GeoIP errors.",
+        "Minimum fraction of the tested clients that must be routed to one of the clusters or regions \
+         listed in `gets`. Decrease this to tolerate GeoIP errors.",
     ),
 ]);

@@ -12,8 +12,8 @@ pub(crate) static POLICY: TableSchema = TableSchema::new(&[
         NonEmptyList(&CLUSTER),
         "",
         "Clusters that the policy can select. Defaults to all clusters that have nodes, plus any CDNs \
-         listed in a rule or in `share`. If a service sets both `policy` and `clusters`, the policy is \
-         restricted to these clusters.",
+         listed in a rule or in `share`. In a service that also sets `policy`, this key restricts that \
+         policy to the listed clusters.",
     ),
     optional_key(
         "rule",
@@ -35,8 +35,8 @@ pub(crate) static POLICY: TableSchema = TableSchema::new(&[
         "spread",
         ValueType::Table(&SPREAD),
         "{}",
-        "Size of the client networks that are kept together when clients are distributed across nodes and \
-         clusters.",
+        "Prefix lengths used to group clients. Clients in the same group are sent to the same clusters \
+         and nodes.",
     ),
     optional_key(
         "ecs",
@@ -56,8 +56,8 @@ pub(crate) static POLICY: TableSchema = TableSchema::new(&[
         "rtt_margin",
         Duration("0s", "1s"),
         "20ms",
-        "Margin by which a cluster's measured RTT must be lower than that of the nearest cluster before \
-         the ranking changes. Increase this if clients are sent to distant clusters for little benefit.",
+        "Minimum RTT improvement required to rank a cluster ahead of the geographically nearest one. \
+         Increase this if clients are sent to distant clusters for little benefit.",
     ),
     optional_key(
         "quality",
@@ -79,8 +79,8 @@ static RULE: TableSchema = TableSchema::new(&[
         "from",
         ValueType::Table(&FROM),
         "",
-        "Criteria that select the clients for this rule. A client must match at least one value of every \
-         key that is set. By default, the rule matches all clients.",
+        "Criteria that select the clients for this rule. A client must match every key that is set. If a \
+         key lists several values, any one of them can match. By default, the rule matches all clients.",
     ),
     required_key_unless(
         "prefer",
@@ -139,8 +139,8 @@ const PREFIX: KeySchema = optional_key(
     "prefix",
     NonEmptyList(&Text("network", "192.0.2.0/24")),
     "",
-    "Client networks to match. Prefixes longer than /24 (IPv4) or /56 (IPv6) are matched precisely only \
-     if the query has no EDNS Client Subnet option.",
+    "Client networks to match. Prefixes longer than /24 (IPv4) or /56 (IPv6) can be matched exactly \
+         only for queries without an EDNS Client Subnet option.",
 );
 const PREFIX_FILE: KeySchema = optional_key(
     "prefix_file",

@@ -229,10 +229,10 @@ static UDP: TableSchema = TableSchema::new(&[
         "engine",
         Enum(&["auto", "mmsg", "portable", "hickory", "xdp"]),
         "auto",
-        "I/O engine for UDP. `mmsg` processes datagrams in batches and requires Linux. `portable` makes \
-         one system call per datagram. `hickory` uses the hickory-server library. `auto` selects `mmsg` \
-         where it is available. `xdp`, which also requires Linux, bypasses kernel sockets on `interface` \
-         and handles all other traffic like `auto`. See [Sizing](sizing.md).",
+        "I/O engine for UDP. `auto` selects `mmsg` where it is available. `mmsg` (Linux only) processes \
+         datagrams in batches. `portable` makes one system call per datagram. `hickory` uses the \
+         hickory-server library. `xdp` (Linux only) bypasses kernel sockets for queries that arrive on \
+         `interface`, and behaves like `auto` for all other traffic. See [Sizing](sizing.md).",
     ),
     optional_key(
         "interface",
@@ -312,8 +312,8 @@ static HTTPS: TableSchema = TableSchema::new(&[
         Enum(&enum_keywords(&ClientHeader::ALL)),
         "",
         "HTTP header from which to read the client's address. Choose the header that your proxy sets, \
-         because clients can forge any other header. By default, both supported headers are accepted, but \
-         if they conflict, the request is denied any permissions that depend on its address.",
+         because clients can forge any other header. By default, both supported headers are accepted. If \
+         the two headers conflict, address-based permissions are not granted to the request.",
     ),
     optional_key("idle", Duration("1s", "1h"), "60s", "Time after which an idle connection is closed."),
     optional_key(
@@ -328,15 +328,15 @@ static HTTPS: TableSchema = TableSchema::new(&[
         Integer(1, 1_000_000),
         "4096",
         "Maximum total number of TLS connections. The same limit applies separately to each `doq_listen` \
-         address. At the limit, a new TLS connection replaces the one that has been idle the longest, and \
-         new QUIC connections are rejected. Allow for one connection per video player.",
+         address. When the limit is reached, a new TLS connection replaces the one that has been idle the \
+         longest, and new QUIC connections are rejected. Plan for one connection per video player.",
     ),
     optional_key(
         "ttl",
         Duration("1s", "1d"),
         "20s",
         "Maximum TTL of Content Steering manifests. If a service has a lower `ttl`, that value is used \
-         instead. The first manifest of a starting HLS player has a TTL of at least 10 seconds.",
+         instead. The first manifest that an HLS player receives always has a TTL of at least 10 seconds.",
     ),
     optional_key(
         "drain",
@@ -349,8 +349,9 @@ static HTTPS: TableSchema = TableSchema::new(&[
         "pathways",
         Enum(&enum_keywords(&PathwayMode::ALL)),
         "clusters",
-        "Whether Content Steering manifests list clusters or individual nodes. With `nodes`, players also \
-         leave a single node that is down or drained. This requires `expose = \"nodes\"` in the zone.",
+        "Whether Content Steering manifests list clusters or individual nodes. With `nodes`, players are \
+         also moved away from individual nodes that are down or drained. The `nodes` mode requires \
+         `expose = \"nodes\"` in the zone configuration.",
     ),
 ]);
 
@@ -447,8 +448,8 @@ static KEY: TableSchema = TableSchema::new(&[
         "algorithm",
         Enum(&enum_keywords(&TsigAlgorithm::ALL)),
         "hmac-sha256",
-        "HMAC algorithm of the TSIG key. If this is not set and `secret_file` specifies an algorithm, \
-         that algorithm is used instead of the default.",
+        "HMAC algorithm of the TSIG key. If `secret_file` specifies an algorithm, that algorithm is the \
+         default.",
     ),
     required_key_unless(
         "secret_file",
@@ -538,7 +539,8 @@ static ADMIN: TableSchema = TableSchema::new(&[
         "push_token_file",
         Text("path", "push.token"),
         "",
-        "Path to a file that contains the token that nodes use to report their load.",
+        "Path to a file that contains the token for load reporting. Nodes send this token when they \
+         report their load.",
     ),
 ]);
 
@@ -565,9 +567,9 @@ static HEALTH: TableSchema = TableSchema::new(&[
         "distrust",
         Number(0.0, 1.0, &[1.0]),
         "0.5",
-        "Threshold for detecting network isolation, as a fraction of all probe targets. If more than this \
-         fraction fails while most canaries are also failing, the nameserver assumes that it is isolated \
-         and keeps the previous health status.",
+        "Threshold for detecting network isolation, as a fraction of all probe targets. If the fraction \
+         of failing targets exceeds this value and most canaries are also failing, the nameserver assumes \
+         that it is isolated and stops updating the health status of nodes.",
     ),
     optional_key(
         "resolvers",

@@ -30,8 +30,9 @@ pub(super) static ROOT: TableSchema = TableSchema::new(&[
         "export",
         Enum(&["plan", "health"]),
         "plan",
-        "How steered records are exported in zone transfers. `plan` exports them as if all nodes were up, \
-         and `health` exports them according to the nodes' current health status.",
+        "How steered records are exported in zone transfers. `plan` exports the records as if all \
+             nodes were up. `health` exports the records based on the current health status of the \
+             nodes.",
     ),
     optional_key(
         "dnssec",
@@ -65,8 +66,8 @@ static DYNAMIC: TableSchema = TableSchema::new(&[
         "keys",
         NonEmptyList(&TSIG_KEY_NAME),
         "",
-        "TSIG keys that can update ordinary records, which are served without steering. Each of these \
-         keys can also modify the records added with the others.",
+        "TSIG keys that can update ordinary (non-steered) records. Any of these keys can modify \
+             records that were added with another key in this list.",
     ),
     optional_key(
         "from",
@@ -79,8 +80,9 @@ static DYNAMIC: TableSchema = TableSchema::new(&[
         "networks",
         NonEmptyList(&NETWORK),
         "",
-        "Networks in which clusters are allowed to register addresses. This setting also restricts which \
-         addresses are probed. If `from` is set, you must also set `networks` or `load_balancers`.",
+        "Networks that contain the addresses that clusters are allowed to register. A load balancer's \
+         private addresses are probed only if they are in these networks. If `from` is set, either \
+         `networks` or `load_balancers` is required.",
     ),
     optional_key(
         "load_balancers",
@@ -93,8 +95,8 @@ static DYNAMIC: TableSchema = TableSchema::new(&[
         "max_records",
         Integer(1, 1_000_000),
         "200000",
-        "Maximum number of records that each cluster can register. The same limit applies to the combined \
-         total of records added with `keys`.",
+        "Maximum number of records that each cluster can register. Records added with the TSIG \
+             keys in `keys` are counted together and have the same limit.",
     ),
     optional_key(
         "service",
@@ -194,9 +196,10 @@ static DYNAMIC_SERVICE: TableSchema = TableSchema::new(&[
         "ipv6",
         Enum(&["far", "off"]),
         "",
-        "How to answer AAAA queries. `far` answers from the nearest cluster that has an IPv6 address. \
-         `off` accepts AAAA records in updates but does not serve them. If this is not set, `far` is \
-         used, and `steerdns status` lists the names that have IPv6 addresses in only some clusters.",
+        "How to answer AAAA queries. `far` answers from the nearest cluster that has an IPv6 \
+             address. `off` accepts AAAA records in updates but does not serve them. Defaults to \
+             `far`. If this key is omitted, `steerdns status` also lists the names that have IPv6 \
+             addresses in some clusters but not in others.",
     ),
     optional_key(
         "sticky",
@@ -317,18 +320,19 @@ static SERVICE: TableSchema = TableSchema {
             "spread_answers",
             Integer(1, 8),
             "1",
-            "Number of clusters to include in each answer. If this is greater than 1, the answer contains \
-             the best node from each of the nearest clusters, and `answers` is ignored. The nearest \
-             cluster comes first only for clients that query directly (HTTPDNS). Resolvers shuffle records, \
-             so a value of 2 sends up to half of their clients to the second cluster.",
+            "Number of clusters to include in each answer. If this is greater than 1, the answer \
+             contains the best node from each of the nearest clusters, and the `answers` setting is \
+             ignored. The nearest cluster is listed first, but only clients that query steerdns \
+             directly (HTTPDNS) can rely on this order. Resolvers shuffle records, so a value of 2 \
+             sends up to half of their clients to the second cluster.",
         ),
         optional_key(
             "all_down",
             AnyOf(&[Enum(&["serve-all", "servfail"]), ValueType::Table(&FALLBACK)]),
             "serve-all",
             "How to respond when all nodes are down for both IPv4 and IPv6. `serve-all` returns the \
-             addresses of the nearest cluster (fail open), `servfail` returns SERVFAIL, and a table with \
-             `fallback` selects a fallback cluster.",
+             addresses of the nearest cluster (fail open). `servfail` returns SERVFAIL. To send \
+             clients to a specific cluster instead, use a table with a `fallback` key.",
         ),
         optional_key(
             "ipv6",
@@ -342,9 +346,10 @@ static SERVICE: TableSchema = TableSchema {
             "sticky",
             Boolean,
             "false",
-            "Whether a resolver that does not send EDNS Client Subnet always receives the same addresses. \
-             Enable this if sessions break when players resolve the name again. In that case, also set \
-             `answers = 1`, because the order of the records still rotates.",
+            "Whether a resolver that does not send EDNS Client Subnet always receives the same \
+             addresses. Enable this if sessions break when players resolve the name again. The order \
+             of the records still rotates, so also set `answers = 1` to keep each player on the same \
+             node.",
         ),
         optional_key(
             "failback",
@@ -365,21 +370,22 @@ static SERVICE: TableSchema = TableSchema {
             "https",
             AnyOf(&[Boolean, BINDING]),
             "false",
-            "Whether to serve steered HTTPS records (RFC 9460), or a table of settings for them. These \
-             records cause browsers to upgrade `http://` URLs to `https://`.",
+            "Whether to serve steered HTTPS records (RFC 9460). To customize the records, use a table \
+             instead of `true`. HTTPS records cause browsers to upgrade `http://` URLs to `https://`.",
         ),
         optional_key(
             "svcb",
             AnyOf(&[Boolean, BINDING]),
             "false",
-            "Whether to serve steered SVCB records (RFC 9460), or a table of settings for them.",
+            "Whether to serve steered SVCB records (RFC 9460). To customize the records, use a table \
+             instead of `true`.",
         ),
         optional_key(
             "srv",
             AnyOf(&[OWNER_PREFIX, NonEmptyList(&OWNER_PREFIX), ValueType::Table(&SRV)]),
             "",
-            "Names at which to serve steered SRV records (RFC 2782), or a table of settings for these \
-             records. Requires `expose = \"nodes\"`.",
+            "Names at which to serve steered SRV records (RFC 2782). To customize the records, use a \
+             table instead. This setting requires `expose = \"nodes\"`.",
         ),
     ],
     extends: Some(&POLICY),
@@ -409,9 +415,9 @@ static EXPOSE: TableSchema = TableSchema::new(&[
         "check",
         Text("check", "edge"),
         "",
-        "Health check that determines which nodes a cluster's hostname resolves to. It applies only to \
-         clusters that a service already probes with this health check. All other clusters use their own \
-         `check`.",
+        "Health check that determines which nodes a cluster's hostname resolves to. This setting \
+             applies to a cluster only if a service already probes that cluster with the same health \
+             check. All other clusters use their own `check`.",
     ),
     optional_key("ttl", TTL, "20s", "TTL of the records for cluster and node hostnames."),
 ]);

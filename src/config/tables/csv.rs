@@ -247,7 +247,7 @@ impl<'s> CsvDiagnostics<'s> {
             let total = format_count(self.warning_count, "warning");
             let skipped = format_count(self.skipped_lines, "line");
             let message =
-                format!("showing only the first {WARNINGS_MAX} of {total} for this file; skipped {skipped}");
+                format!("showing only the first {WARNINGS_MAX} of {total} for this file ({skipped} skipped)");
             let span = self.diagnostics.last().and_then(|last| last.span.clone());
             self.diagnostics.push(Diagnostic {
                 severity: Severity::Warning,

@@ -51,7 +51,7 @@ pub fn parse_geofeed(source: &Arc<SourceFile>) -> (Geofeed, Vec<Diagnostic>) {
             match index_by_prefix.get(&entry.prefix) {
                 None => {
                     let index = u32::try_from(parser.entries.len())
-                        .expect("a file of at most 4 GiB has fewer than 2^32 lines");
+                        .expect("the number of geofeed entries should fit in a u32 because files are limited to 4 GiB");
                     index_by_prefix.insert(entry.prefix, index);
                     parser.entries.push(entry);
                     parser.line_offsets.push(line.start);
@@ -142,8 +142,8 @@ impl GeofeedParser<'_> {
         let (more, subnet) = (format_and_more(minority.count()), enclosing_subnet(first.prefix.address()));
         let prefix_len = subnet.prefix_len();
         let message = format!(
-            "`{}`{more} is longer than /{prefix_len}, so it takes effect only if most addresses in the \
-             enclosing /{prefix_len} get the same answer",
+            "prefix `{}`{more} is longer than /{prefix_len}, so its location takes effect only if \
+             most addresses in the enclosing /{prefix_len} are routed the same way",
             first.prefix
         );
         let line =
@@ -151,8 +151,8 @@ impl GeofeedParser<'_> {
         let note =
             Diagnostic::note(SourceSpan { source: Arc::clone(self.source), range: line.span() }, message);
         Some(note.with_hint(format!(
-            "use `{subnet}` to locate the whole subnet, or use a rule with `prefix` to match \
-             individual resolvers"
+            "use `{subnet}` to set the location of the whole subnet, or use a rule with `prefix` to \
+             match individual resolvers"
         )))
     }
 
@@ -433,7 +433,7 @@ mod tests {
         let (geofeed, diagnostics) =
             parse_text(&format!("192.0.2.0/24,DE,,,\n{invalid_lines}198.51.100.0/24,DE,,,\n"));
         assert_eq!((geofeed.entries.len(), geofeed.skipped_lines, diagnostics.len()), (2, 1000, 101));
-        let last = "showing only the first 100 of 1000 warnings for this file; skipped 1000 lines";
+        let last = "showing only the first 100 of 1000 warnings for this file (1000 lines skipped)";
         assert_eq!(diagnostics[100].message, last);
     }
 

@@ -318,8 +318,8 @@ impl RttRowParser<'_> {
         if let (Some(field), None) = (only_in_field, only_in) {
             self.skip_line(line, Some(field), || {
                 let message = format!(
-                    "`{ONLY_IN_COLUMN}` must be a country code such as `MY`; it is allowed only if `from` \
-                     contains coordinates such as `3.1;101.7`"
+                    "`{ONLY_IN_COLUMN}` must be a country code such as `MY`, and can be set only if `from` \
+             contains coordinates such as `3.1;101.7`"
                 );
                 (message, None)
             });

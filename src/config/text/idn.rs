@@ -4,8 +4,10 @@
 /// Returns a hint that suggests the `xn--` form of a name with non-ASCII characters.
 pub(crate) fn ascii_form_hint(name: &str) -> String {
     match to_ascii_name(name) {
-        Some(ascii) => format!("use `{ascii}`, the form that browsers query (RFC 5891)"),
-        None => "use the Punycode (`xn--`) form, which browsers query (RFC 5891)".into(),
+        Some(ascii) => {
+            format!("use the Punycode form `{ascii}`, which is the name that browsers look up (RFC 5891)")
+        }
+        None => "use the Punycode (`xn--`) form, which is the name that browsers look up (RFC 5891)".into(),
     }
 }
 

@@ -87,8 +87,8 @@ pub(crate) fn long_prefix_warning(first: &SpannedValue<Prefix>, more: usize) -> 
     let (prefix, more) = (first.value, format_and_more(more));
     let bits = enclosing_subnet(prefix.address()).prefix_len();
     let message = format!(
-        "`{prefix}`{more} is longer than /{bits}; for queries with ECS, all clients in the enclosing \
-         /{bits} are routed the same way as the majority of its addresses"
+        "`{prefix}`{more} is longer than /{bits}; queries with ECS are routed per /{bits}, using \
+             the route that applies to most addresses in that /{bits}"
     );
     Diagnostic::warning(first.span.clone(), message).with_hint(
         "longer prefixes are matched precisely only when a query is routed by the resolver's address",

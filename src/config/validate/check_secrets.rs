@@ -76,7 +76,8 @@ fn parse_client_identity(
             ClientIdentityError::KeyMismatch => (
                 key,
                 "does not contain the private key of `client_certificate`",
-                "use the matching key, and put the client's certificate before its chain",
+                "use the private key that matches the certificate, and make sure that the client \
+             certificate comes first in the certificate file",
             ),
         };
         let message = format!("`{}` {message}", format_value(&file.value.to_string_lossy()));

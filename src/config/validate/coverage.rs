@@ -121,8 +121,8 @@ fn report_no_clusters(
         && config.clusters.clusters.iter().any(|cluster| cluster.missing_node_errors.is_some())
     {
         let message = format!("service {} has no cluster with nodes", format_service_name(service.raw));
-        let hint = "add nodes to a cluster; a cluster without nodes serves only the names that it publishes in a \
-             dynamic zone";
+        let hint = "add nodes to a cluster; clusters without nodes can serve only the names that they \
+             register in a dynamic zone";
         diagnostics.push(Diagnostic::error(service.raw.owner.span.clone(), message).with_hint(hint));
     }
 }

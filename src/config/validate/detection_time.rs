@@ -116,9 +116,11 @@ fn check_detection_bound(
             Diagnostic::error(limit.span.clone(), message).with_hint(hint)
         }
         None if worst_case.total() <= ttl => {
-            let message = format!("{exceeds_ttl} only because the fleet must vote");
+            let message =
+                format!("{exceeds_ttl} only because of the time that the fleet needs to agree on a failure");
             Diagnostic::note(ttl_secs.span.clone(), message).with_hint(format!(
-                "no change is required; to cover the voting time, raise `ttl` to at least \"{enough}\""
+                "no change is required; to allow time for the fleet to agree on a failure, raise `ttl` to \
+             at least \"{enough}\""
             ))
         }
         None => {

@@ -77,8 +77,8 @@ pub(super) fn cap_soa_expire(config: &mut ParsedConfig, diagnostics: &mut Vec<Di
         timers.copy_from_slice(shortened.map(u32::to_be_bytes).as_flattened());
         let days = expire_cap_secs / DAY_SECS;
         let message = format!(
-            "the SOA `expire` value of {}d is capped at {days}d so that secondaries stop serving the zone \
-             before its signatures expire if this server is down",
+            "the SOA `expire` value of {}d is capped at {days}d so that secondaries do not serve \
+             expired signatures if this server is down",
             expire_secs / DAY_SECS
         );
         diagnostics

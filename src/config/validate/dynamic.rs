@@ -171,8 +171,8 @@ fn check_distinct_keys(
             );
         } else if secondaries.grants.iter().any(|grant| grant.key.as_ref() == Some(&key.value)) {
             let message = format!(
-                "update key `{}` is also used by a secondary, but a transfer signed with an update key \
-                 contains only the records added with that key",
+                "update key `{}` is also used by a secondary, which would receive an incomplete zone; \
+             transfers signed with an update key contain only the records added with that key",
                 key.value
             );
             diagnostics.push(Diagnostic::error(key.span.clone(), message).with_hint(
@@ -205,7 +205,7 @@ fn check_no_child_zones(config: &ParsedConfig, diagnostics: &mut Vec<Diagnostic>
             );
             diagnostics.push(
                 Diagnostic::error(dynamic.span.clone(), message)
-                    .with_hint("use a separate zone without child zones for dynamic updates"),
+                    .with_hint("use dynamic updates only in a zone that has no child zones"),
             );
         }
     }
@@ -295,7 +295,8 @@ fn add_writer_cluster(
     }
     if inventory.clusters.len() >= CLUSTERS_MAX {
         let message = format!(
-            "too many clusters: the maximum is {CLUSTERS_MAX}, including those created for dynamic zones"
+            "too many clusters: the maximum is {CLUSTERS_MAX}, including the clusters that are \
+             created automatically for dynamic zones"
         );
         diagnostics.push(Diagnostic::global_error(message));
         return None;

@@ -57,12 +57,12 @@ pub(super) fn add_exposed_names(config: &mut ParsedConfig, diagnostics: &mut Vec
 pub(super) fn check_node_pathways(config: &ParsedConfig, diagnostics: &mut Vec<Diagnostic>) {
     let https = config.server.https.as_ref();
     let Some(https) = https.filter(|https| https.value.pathways == PathwayMode::Nodes) else { return };
-    let hint =
-        "set `expose = \"nodes\"`, or `names = \"nodes\"` in the `expose` table, in the zone's `.toml` file";
+    let hint = "in the zone's `.toml` file, set `expose = \"nodes\"` (or `names = \"nodes\"` if `expose` \
+             is a table)";
     let exposes = || config.zones.iter().filter_map(|zone| zone.steering.expose.as_ref());
     if exposes().any(|expose| expose.include_nodes) {
-        let message = "players in this zone are steered between clusters despite `pathways = \"nodes\"`, \
-                       because the zone has no node hostnames";
+        let message = "`pathways = \"nodes\"` has no effect in this zone because the zone has no node \
+             hostnames; players are steered between clusters instead";
         let without_nodes = exposes().filter(|expose| !expose.include_nodes);
         diagnostics.extend(
             without_nodes.map(|expose| Diagnostic::note(expose.span.clone(), message).with_hint(hint)),

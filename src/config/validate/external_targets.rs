@@ -61,7 +61,7 @@ pub(super) fn check_external_targets(
             let key = &inventory.cluster(*id).key;
             let Some(name) = generate_cluster_name(&owner.value, origin, key) else {
                 let message = format!(
-                    "the name generated for service {} and cluster `{key}` would be too long",
+                    "the hostname generated for service {} and cluster `{key}` would be too long",
                     format_service_name(service.raw)
                 );
                 diagnostics.push(
@@ -72,12 +72,13 @@ pub(super) fn check_external_targets(
             };
             if !generated.insert(name) {
                 let message = format!(
-                    "the cluster names generated for service {} conflict with those of another service",
+                    "the per-cluster hostnames generated for service {} conflict with those generated for \
+             another service",
                     format_service_name(service.raw)
                 );
                 diagnostics.push(Diagnostic::error(owner.span.clone(), message).with_hint(
-                    "rename the service named `any`, because generated names use `any` in \
-                     place of `*`",
+                    "rename the service that uses the label `any`; the hostnames generated for a wildcard \
+             service replace `*` with `any`",
                 ));
                 break;
             }
@@ -98,8 +99,8 @@ fn check_bindings(service: &ResolvedService<'_>, external_key: &str, diagnostics
             continue;
         }
         let message = format!(
-            "service {} may select external target `{external_key}`, but only the operator of that target \
-             can provide {} records for it",
+            "service {} may select external target `{external_key}`, so it cannot serve {} records; \
+             only the operator of the external target can provide them",
             format_service_name(service.raw),
             binding.rtype_name()
         );
@@ -122,8 +123,9 @@ fn require_ipv4_clusters(
     if let Some(id) = policy.clusters.iter().find(lacks_ipv4) {
         let key = &inventory.cluster(*id).key;
         let message = format!(
-            "cluster `{key}` has no IPv4 address, so service {} would never select it; services with an \
-             external target such as `{external_key}` consider only clusters that have IPv4 addresses",
+            "cluster `{key}` has no IPv4 address, so service {} would never select it; a service that \
+             uses an external target (`{external_key}`) can select only clusters that have IPv4 \
+             addresses",
             format_service_name(service.raw)
         );
         let hint = "add an IPv4 address to the cluster, or remove the cluster from the service";
@@ -162,7 +164,7 @@ fn check_conflicting_records(
                     .is_some_and(|generated_root| record.owner.is_within(generated_root))
             {
                 let message =
-                    format!("`{}` is reserved for the cluster names that steerdns generates", record.owner);
+                    format!("`{}` is reserved for automatically generated cluster hostnames", record.owner);
                 diagnostics.push(
                     Diagnostic::error(span.clone(), message).with_hint("move the record to another name"),
                 );

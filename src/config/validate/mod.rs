@@ -253,7 +253,7 @@ fn check_fleet_region(config: &ParsedConfig, diagnostics: &mut Vec<Diagnostic>) 
             format!("unknown probe region `{region}`: clusters.toml has no `vantage` with this name")
         }
         None if vantages.is_empty() => return,
-        None => "missing key `region` in `[fleet]`; the key is required because clusters.toml defines probe \
+        None => "missing key `region` in `[fleet]`, which is required when clusters.toml defines probe \
              regions under `[vantage]`"
             .into(),
     };
@@ -338,8 +338,8 @@ fn warn_infrequent_load_reports(file: &ClustersConfig, diagnostics: &mut Vec<Dia
             matches!(&check.kind, CheckKind::Http(http) | CheckKind::Https(http, _) if http.load.is_some());
         if reports_load && check.interval > expiry {
             let message = format!(
-                "load reports from health check `{}` expire between probes, because the check's \
-                 `interval` is longer than the report `expiry` of {expiry:?}",
+                "load reports from health check `{}` expire between probes because the check's `interval` \
+             is longer than `expiry` in `[balance]` ({expiry:?})",
                 key.value
             );
             let diagnostic = Diagnostic::warning(key.span.clone(), message);

@@ -208,7 +208,9 @@ impl<'w> PolicyTable<'w> {
             }
             ids.insert(
                 index,
-                PolicyId(u16::try_from(position).expect("there are at most POLICIES_MAX policies")),
+                PolicyId(u16::try_from(position).expect(
+                    "the policy index should fit in a u16 because the number of policies is limited",
+                )),
             );
         }
         Some(UniquePolicies { policies: unique, ids, rule_spans })
@@ -442,7 +444,7 @@ fn check_rule_clusters(
             let span: SourceSpan = listed.span.clone();
             diagnostics.push(
                 Diagnostic::error(key.span.clone(), message)
-                    .with_related(span, "the policy's clusters")
+                    .with_related(span, "the policy's clusters are listed here")
                     .with_hint("add the cluster to the policy's `clusters`"),
             );
         }

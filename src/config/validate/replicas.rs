@@ -30,7 +30,7 @@ pub(super) fn check_dynamic_replication(
         {
             let message = format!(
                 "dynamic zone `{}` has {nameservers} nameservers but no `[fleet]` or secondaries, so the \
-                 other nameservers do not receive its records and answer NXDOMAIN",
+             other nameservers will not receive its records and will answer NXDOMAIN",
                 zone.origin
             );
             let hint = "create a fleet with `steerdns fleet init`, or configure the other nameservers as \

@@ -145,11 +145,10 @@ pub(super) fn resolve_zone_secondaries(
             export.span.clone(),
             "`export` has no effect because no client is allowed to transfer this zone",
         );
-        diagnostics.push(
-            diagnostic.with_hint(
-                "add the secondaries to `allow` in `[transfer]`, in this file or in steerdns.toml",
-            ),
-        );
+        diagnostics.push(diagnostic.with_hint(
+            "add the secondaries to `allow` in the `[transfer]` section of this file or of \
+             steerdns.toml",
+        ));
         return secondaries;
     }
     secondaries.follows_health = true;

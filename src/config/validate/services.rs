@@ -126,8 +126,8 @@ pub(super) fn resolve_services<'w>(
                 }
             }
             if raw.sticky && raw.max_answers != 1 {
-                let message = "`sticky` keeps the set of addresses stable, but their order can change and clients \
-                               usually connect to the first address";
+                let message = "clients may switch nodes despite `sticky`, because the order of the addresses can change \
+             and clients usually connect to the first address";
                 diagnostics
                     .push(Diagnostic::note(owner.span.clone(), message).with_hint("also set `answers = 1`"));
             }
@@ -190,8 +190,8 @@ fn check_bindings<'w>(
             let diagnostic = Diagnostic::error(
                 span.clone(),
                 format!(
-                    "{type_name} records require hostnames for the {required}, but this zone does not \
-                     expose those hostnames"
+                    "{type_name} records point to the hostnames of {required}, but this zone does not expose \
+             those hostnames"
                 ),
             );
             diagnostics

@@ -66,8 +66,8 @@ pub(crate) fn parse_dynamic(
     if !clusters.is_empty() && networks.is_none() && load_balancers.is_none() {
         let diagnostic = Diagnostic::error(
             span.clone(),
-            "missing required key `networks` in `[dynamic]`: steerdns probes the addresses that clusters \
-             register, so the allowed addresses must be restricted",
+            "missing required key `networks` in `[dynamic]`; this key restricts the addresses that \
+             clusters can register and that steerdns will probe",
         );
         diagnostics.push(diagnostic.with_hint(
             "list the networks that contain the clusters' addresses, such as `networks = [\"203.0.113.0/24\"]`",

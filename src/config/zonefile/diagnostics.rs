@@ -86,7 +86,7 @@ impl<'a> DiagnosticCollector<'a> {
                 continue;
             };
             let more = count - REPORTED_MAX;
-            let message = format!("showing only the first {REPORTED_MAX} {noun} ({more} more omitted)");
+            let message = format!("showing only the first {REPORTED_MAX} {noun} ({more} omitted)");
             self.diagnostics.push(Diagnostic { severity, span, ..Diagnostic::global_error(message) });
         }
     }

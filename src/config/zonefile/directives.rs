@@ -171,7 +171,7 @@ fn parse_origin(
     let name = record_header::parse_name(source_text.text, token, &previous.name)?;
     let mut wire = Vec::with_capacity(name.as_wire().len());
     encode_name(token.raw_text(source_text.text).as_bytes(), Some(&previous.wire), &mut wire)
-        .expect("the name was already parsed successfully");
+        .expect("encoding the origin should not fail because the name was already parsed");
     Ok(CurrentOrigin { name, wire: wire.into() })
 }
 

@@ -204,7 +204,8 @@ fn expand_parts(parts: &[TemplatePart], index: u64, text: &mut String) -> Result
 fn format_nibbles(mut value: u64, mut width: usize, upper: bool) -> String {
     let mut text = String::new();
     loop {
-        let digit = char::from_digit((value & 15) as u32, 16).expect("a nibble is less than 16");
+        let digit = char::from_digit((value & 15) as u32, 16)
+            .expect("a 4-bit value should be a valid hexadecimal digit");
         text.push(if upper { digit.to_ascii_uppercase() } else { digit });
         value >>= 4;
         width = width.saturating_sub(1);

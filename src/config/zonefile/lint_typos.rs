@@ -132,8 +132,7 @@ fn find_foreign_comment(text: &str, fields: &[ZoneToken]) -> Option<ZoneSyntaxEr
     let mut unquoted = fields[1..].iter().filter(|token| token.is_unquoted());
     let (token, marker) =
         unquoted.find_map(|token| Some((token, foreign_comment_marker(token.raw_text(text))?)))?;
-    let message =
-        format!("`{marker}` does not start a comment, so the text from here on is part of the record");
+    let message = format!("`{marker}` does not start a comment, so the text after it is part of the record");
     Some(ZoneSyntaxError::new(token.range(), message).with_hint(COMMENT_HINT))
 }
 

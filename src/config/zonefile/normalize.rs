@@ -188,7 +188,8 @@ impl ZoneNormalizer<'_> {
         let truncated = serial as u32;
         let span = SourceSpan { source: self.source.clone(), range: token.range() };
         let message = format!(
-            "serial `{serial}` does not fit in 32 bits and is truncated to `{truncated}`, as in gdnsd"
+            "serial `{serial}` does not fit in 32 bits and is truncated to `{truncated}` to match \
+             gdnsd's behavior"
         );
         let hint = "use serials greater than the truncated value from now on; a YYYYMMDDnn serial, such as \
                     `2026010100`, fits in 32 bits";

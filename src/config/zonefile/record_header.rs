@@ -138,8 +138,8 @@ fn parse_record_type(text: &str, token: ZoneToken) -> Result<u16, ZoneSyntaxErro
     if SIGNING_TYPES.contains(&rtype) {
         let message = format!("`{}` records are not supported in zone files", truncate_token(raw));
         let error = ZoneSyntaxError::new(token.range(), message).with_hint(
-            "use the unsigned zone file and configure `[dnssec]` so that steerdns signs it; \
-             pre-signed zones cannot work because answers change at runtime",
+            "use the unsigned zone file, and configure `[dnssec]` so that steerdns signs the zone; \
+             pre-signed zones are not supported because answers change at runtime",
         );
         return Err(ZoneSyntaxError { cause: Some(SharedCause::DnssecRecord), ..error });
     }

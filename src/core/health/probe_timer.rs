@@ -427,7 +427,7 @@ fn next_scheduled_start(origin: Instant, interval: Duration, now: Instant) -> In
         return origin;
     };
     let remainder = u64::try_from(elapsed - periods * interval.as_nanos())
-        .expect("the remainder is less than the interval");
+        .expect("the time since the last scheduled probe fits in u64 nanoseconds");
     now - Duration::from_nanos(remainder) + interval
 }
 

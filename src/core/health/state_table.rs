@@ -180,8 +180,7 @@ impl HealthTable {
 
     /// Returns the IDs of all targets.
     pub fn target_ids(&self) -> impl Iterator<Item = TargetId> + use<> {
-        (0..u32::try_from(self.entries.len()).expect("`rebuild_for_targets` checked the target count"))
-            .map(TargetId)
+        (0..u32::try_from(self.entries.len()).expect("the number of probe targets fits in u32")).map(TargetId)
     }
 
     /// Returns the target with this ID.

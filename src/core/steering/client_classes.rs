@@ -106,7 +106,7 @@ impl<'a> ClientProfiles<'a> {
         let mut profiles: Vec<(u32, u32, u32)> = Vec::with_capacity(locations.locations.len());
         let mut add_profile = |location: u32, match_id: u32, segment_count: u32| {
             profiles.push((location, match_id, segment_count));
-            u32::try_from(profiles.len() - 1).expect("the profile count fits in u32")
+            u32::try_from(profiles.len() - 1).expect("the number of client profiles fits in u32")
         };
         let mut by_location = v4.by_location;
         for ((location, segment_count), v6_count) in (0..).zip(&mut by_location).zip(v6.by_location) {
@@ -158,7 +158,7 @@ impl<'a> ClientProfiles<'a> {
             .find_map(|granularity| self.rank_at_granularity(ranker, prefix_matches, granularity, max_lists));
         within_limit.unwrap_or_else(|| {
             self.rank_at_granularity(ranker, prefix_matches, coarsest, usize::MAX)
-                .expect("ranking cannot fail without a list limit")
+                .expect("ranking clusters cannot fail when the number of rankings is unlimited")
         })
     }
 
@@ -307,7 +307,7 @@ impl RankedListsBuilder {
         if let Some(&list) = self.classes.get(class) {
             return list;
         }
-        let list = u32::try_from(self.sums.len()).expect("there are no more classes than profiles");
+        let list = u32::try_from(self.sums.len()).expect("the number of client classes fits in u32");
         let order = order();
         let costs_ms = vec![0.0; order.len()];
         self.classes.insert(class.clone(), list);

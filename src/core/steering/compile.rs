@@ -225,7 +225,7 @@ impl FamilyMapBuilder<'_> {
             }
             current_run = Some((segment.start, list));
         });
-        let (start, list) = current_run.expect("there is always a segment that starts at address 0");
+        let (start, list) = current_run.expect("the routing map has a segment that starts at address 0");
         subnets.add_range(start, last_address(family), list);
         let compute_weights = || {
             list_weights(

@@ -139,7 +139,7 @@ impl MatchInterner {
     fn intern(&mut self, prefix_match: PrefixMatch) -> u32 {
         *self.ids.entry(prefix_match).or_insert_with_key(|prefix_match| {
             self.matches.push(prefix_match.clone());
-            u32::try_from(self.matches.len() - 1).expect("the number of distinct matches fits in u32")
+            u32::try_from(self.matches.len() - 1).expect("the number of distinct prefix matches fits in u32")
         })
     }
 

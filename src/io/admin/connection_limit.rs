@@ -63,8 +63,10 @@ impl Listener for LimitedListener {
     async fn accept(&mut self) -> (LimitedStream, SocketAddr) {
         let (stream, peer) = Listener::accept(&mut self.listener).await;
         self.evict_oldest_if_full();
-        let permit =
-            Arc::clone(&self.free_slots).acquire_owned().await.expect("the semaphore is never closed");
+        let permit = Arc::clone(&self.free_slots)
+            .acquire_owned()
+            .await
+            .expect("the connection limit semaphore is never closed");
         let (deadline, streaming) = (Box::pin(sleep(self.lifetime)), StreamingFlag::default());
         let (evict, eviction) = oneshot::channel();
         self.connections.push(ConnectionHandle { evict, streaming: streaming.clone() });

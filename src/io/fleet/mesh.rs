@@ -178,7 +178,7 @@ impl FleetMesh {
             .map(|link| (link.id, link.supports_rpc, link.send_queue.clone()));
         let (link_id, supports_rpc, send_queue) = link.ok_or("not connected to the peer")?;
         if !supports_rpc {
-            return Err("the peer runs an older release that does not support this request".into());
+            return Err("the peer runs an older steerdns version that does not support this request".into());
         }
         let (frame, reply) = self.rpc.start_request(to, request);
         let result = timeout(RPC_TIMEOUT, async {

@@ -89,7 +89,7 @@ impl GitMirror {
         {
             let directory = self.settings.directory.display();
             return Err(io::Error::other(format!(
-                "`{directory}` resolves to a directory that is not owned by uid {}",
+                "directory `{directory}` (or its symlink target) is not owned by uid {}",
                 user.uid
             )));
         }

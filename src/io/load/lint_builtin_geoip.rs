@@ -23,8 +23,8 @@ pub fn lint_builtin_table(geoip: &GeoipConfig, databases: &[GeoDatabase], now: D
     let note = |message: String| Diagnostic { severity: Severity::Note, ..Diagnostic::global_error(message) };
     let mut notes = Vec::new();
     if geoip.builtin.is_none() {
-        let message =
-            "clients are located by country only, so all clients in a country get the same nearest cluster";
+        let message = "clients are located only by country, so the same cluster counts as nearest for all clients \
+                 in a country";
         notes.push(note(message.into()).with_hint(
             "set `builtin = \"regions\"` in `[geoip]` and preview the change with `steerdns diff`, \
              or set `builtin = \"countries\"` to keep the current answers",

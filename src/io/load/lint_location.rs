@@ -60,7 +60,7 @@ pub(super) fn lint_cluster_locations(
                     .into(),
             };
         let message = format!(
-            "cluster `{}` is far from where GeoIP locates its addresses (country: {codes})",
+            "the location of cluster `{}` is far from the GeoIP location of its addresses (country: {codes})",
             cluster.key
         );
         diagnostics.push(Diagnostic::note(span.clone(), message).with_hint(hint));

@@ -63,7 +63,7 @@ fn warn_unmatched_rules(plan: &Plan, spans: &DefinitionSpans, diagnostics: &mut 
                         .with_hint("add an ASN database, such as GeoLite2-ASN, to `[geoip] databases`")
                 }
                 UnusedRuleReason::NoSubdivisionData => warning(
-                    "this rule matches no clients because no GeoIP source has subdivisions",
+                    "this rule matches no clients because no GeoIP source has subdivision data",
                 )
                 .with_hint(
                     "set `[geoip] builtin = \"regions\"`, which covers AU, BR, CA, CN, IN, RU and US, \
@@ -90,10 +90,7 @@ fn warn_unmatched_rules(plan: &Plan, spans: &DefinitionSpans, diagnostics: &mut 
             .and_then(|(rule, _)| find_rule_span(*rule));
         diagnostics.extend(last.map(|last| {
             let others = format_count(unmatched.unexplained_count as usize, "more rule");
-            Diagnostic::warning(
-                last,
-                format!("policy `{}` has {others} after this one that no client matches", policy.key),
-            )
+            Diagnostic::warning(last, format!("no clients match {others} later in policy `{}`", policy.key))
         }));
     }
 }
@@ -154,8 +151,8 @@ fn warn_unused_nodes(plan: &Plan, spans: &DefinitionSpans, diagnostics: &mut Vec
             count => format!(" (and {} in cluster `{}`)", format_count(count - 1, "other node"), cluster.key),
         };
         let message = format!(
-            "node `{}`{others} is never returned to clients because its weight of {} is too small to be \
-             assigned any of the {SLOTS} slots",
+            "node `{}`{others} is never returned to clients because its weight of {} is too low for the node \
+             to receive any of the {SLOTS} slots",
             node.key, node.weight
         );
         let min_weight = (reported < MAX_WEIGHT_SUGGESTIONS)
@@ -223,8 +220,8 @@ fn warn_services_forced_down(plan: &Arc<Plan>, spans: &DefinitionSpans, diagnost
         }
         let quantifier = if unanswerable == lists.len() { "its" } else { "some" };
         let message = format!(
-            "service `{}` returns no {} records to {quantifier} clients, because configured overrides force \
-             all of their clusters down",
+            "service `{}` returns no {} records to {quantifier} clients, because all clusters available to \
+             those clients are forced down in the configuration",
             service.owner,
             route.family.rtype()
         );

@@ -287,7 +287,7 @@ impl<'a> ConfigLoader<'a> {
             );
         }
         let results = check_expectations(&plan, &expectations, locations.as_ref(), &mut diagnostics);
-        let plan = Arc::into_inner(plan).expect("no Snapshot still references the plan");
+        let plan = Arc::into_inner(plan).expect("all snapshots should have released the plan");
         let timings = LoadTimings {
             reading: linked_at - started_at,
             geo_data: compile_start - linked_at,

@@ -73,7 +73,7 @@ pub(super) async fn deliver_via_program(
             detail,
         ))),
         None => {
-            let description = format!("timed out after {:?} and was killed", config.timeout);
+            let description = format!("command timed out after {:?} and was killed", config.timeout);
             Err(DeliveryError::Transient(format_error(description, detail)))
         }
     }
@@ -95,7 +95,7 @@ async fn run_program(
     let group = ProcessGroupGuard::from_leader(child.id());
     let pipes = (child.stdin.take(), child.stdout.take(), child.stderr.take());
     let (Some(mut stdin), Some(stdout), Some(stderr)) = pipes else {
-        unreachable!("stdin, stdout and stderr are piped")
+        unreachable!("the command's stdin, stdout and stderr should be piped")
     };
     // The program does not have to read its input: only the exit status matters.
     let write_input = async move { _ = stdin.write_all(format!("{input}\n").as_bytes()).await };

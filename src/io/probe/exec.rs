@@ -132,7 +132,7 @@ fn evaluate_exit_status(status: ExitStatus, message: &str, unknown_fails: bool) 
         (None, Some(signal)) => {
             Err(local_error(&format!("command was killed by signal {signal}: {message}")))
         }
-        (None, None) => Err(local_error("command did not exit")),
+        (None, None) => Err(local_error("command ended without an exit status")),
     }
 }
 
@@ -154,7 +154,11 @@ async fn run_command(
         local_error(&format!("cannot run `{program}`: {error}"))
     })?;
     let group = ProcessGroupGuard::from_leader(child.id());
-    let (stdout, stderr) = child.stdout.take().zip(child.stderr.take()).expect("stdout and stderr are piped");
+    let (stdout, stderr) = child
+        .stdout
+        .take()
+        .zip(child.stderr.take())
+        .expect("the command's stdout and stderr should be piped");
     // Read both pipes concurrently, because the command blocks when either is full.
     let mut reading = pin!(async {
         tokio::join!(capture_output(stdout, &mut output.stdout), capture_output(stderr, &mut output.stderr));
@@ -206,7 +210,7 @@ fn target_variables(spec: &ProbeSpec) -> [(&'static str, String); 5] {
         spec.format_address(),
     ];
     let mut names = steerdns_core::health::check::EXEC_VARIABLES.into_iter();
-    values.map(|value| (names.next().expect("there is a name for each value"), value))
+    values.map(|value| (names.next().expect("EXEC_VARIABLES should have a name for each value"), value))
 }
 
 /// Reads a pipe to EOF and stores the first [`MAX_OUTPUT_BYTES`] bytes in `captured`.

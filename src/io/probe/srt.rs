@@ -131,8 +131,8 @@ pub(super) async fn probe_srt(probe: &ProbeContext<'_>, check: &SrtCheck) -> Res
     {
         let HandshakeReply { version, extension_field, .. } = induction_reply;
         let message = format!(
-            "expected version 5 with magic {SRT_MAGIC:#06x}, \
-             got version {version} with {extension_field:#06x}"
+            "expected version 5 with magic number {SRT_MAGIC:#06x}, \
+             got version {version} with magic number {extension_field:#06x}"
         );
         return Err(ProbeError::at_layer("handshake", message));
     }

@@ -11,7 +11,8 @@ use ring::pbkdf2;
 use super::error::ProbeError;
 
 /// The PBKDF2 iteration count (§6.1.4).
-const PBKDF2_ROUNDS: NonZeroU32 = NonZeroU32::new(2048).expect("2048 is not zero");
+const PBKDF2_ROUNDS: NonZeroU32 =
+    NonZeroU32::new(2048).expect("the PBKDF2 iteration count should be nonzero");
 /// The header of a key material message (§3.2.2): version 1, signature, even key, AES-CTR, SRT, and a salt
 /// and key of 16 bytes each.
 const KEY_MATERIAL_HEADER: [u8; 16] = [0x12, 0x20, 0x29, 1, 0, 0, 0, 0, 2, 0, 2, 0, 0, 0, 4, 4];
@@ -47,7 +48,9 @@ impl WrappingKey {
         salt[8..].copy_from_slice(&self.salt);
         let mut wrapped = [0; 24];
         let wrapping = KwAes128::new(&self.key.into());
-        wrapping.wrap_key(&key, &mut wrapped).expect("the buffer is 8 bytes longer than the key");
+        wrapping
+            .wrap_key(&key, &mut wrapped)
+            .expect("the key wrap buffer should be 8 bytes longer than the key");
         Ok(StreamKey { salt, key, key_material: [&KEY_MATERIAL_HEADER[..], &salt, &wrapped].concat() })
     }
 }

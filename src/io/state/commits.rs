@@ -66,7 +66,8 @@ pub fn write_commits(directory: &Path, stored: &StoredCommits) -> io::Result<()>
 /// # Errors
 /// Returns a message if the file is unusable.
 pub fn read_commits(directory: &Path) -> Result<StoredCommits, String> {
-    let consequence = "the pin and rollback history will be recovered from the audit log if possible";
+    let consequence = "the pinned commit and the list of known good commits will be recovered from the audit \
+                       log if possible";
     read_json(directory, COMMITS_FILE, consequence, |file: CommitsFile| {
         check_version("commit state", file.steerdns_commits)?;
         let pin = file.pin.map(|row| CommitPin {

@@ -80,7 +80,12 @@ pub fn write_credentials(directory: &Path, credentials: &str) -> io::Result<()> 
 /// # Errors
 /// Returns a message if the file is unusable.
 pub fn read_fleet_commands(directory: &Path) -> Result<Vec<String>, String> {
-    read_json(directory, FLEET_COMMANDS_FILE, "commands will be resynced from the fleet", Ok)
+    read_json(
+        directory,
+        FLEET_COMMANDS_FILE,
+        "replicated commands will be fetched again from the other nameservers",
+        Ok,
+    )
 }
 
 /// Saves the operator commands that apply to all servers of the fleet, such as overrides and pinned commits,

@@ -49,7 +49,7 @@ const CHECKED_FILES: [(&str, StateFileCheck, Option<&str>); 13] = [
     (
         COMMITS_FILE,
         |state_dir, _| read_commits(state_dir).map(drop),
-        Some("a commit pinned by a rollback may no longer be pinned; check `steerdns status`"),
+        Some("the commit pin set by a rollback may have been lost; check `steerdns status`"),
     ),
     (
         FAILBACKS_FILE,

@@ -69,8 +69,8 @@ impl XdpError {
             XdpError::NoEligibleAddress => "`listen` contains only loopback or link-local addresses".into(),
             XdpError::MissingCapabilities(names) => format!("missing capabilities: {}", names.join(", ")),
             XdpError::MemlockLimit(bytes) => format!(
-                "the locked memory limit is too low to lock {} MiB (increase LimitMEMLOCK= in the systemd \
-                 unit, or `ulimit -l`)",
+                "the locked memory limit is below the required {} MiB (increase `LimitMEMLOCK=` in the \
+                 systemd unit, or raise `ulimit -l`)",
                 bytes >> 20
             ),
             XdpError::Busy => format!("another program is already using XDP on `{interface}`"),

@@ -117,7 +117,7 @@ impl AuditLog {
             ),
         };
         if is_throttled {
-            message += "; further attempts from this address are logged at most once every 6 s";
+            message += "; further attempts from this address are logged at most once every 6 seconds";
         }
         tracing::warn!(target: "steerdns::server::clerk", %from, "{message}");
         let actor =

@@ -254,7 +254,7 @@ fn record_load_report(
     let (cluster, node) = find_reporting_node(&report.reporter, &plan.inventory)?;
     if plan.balance.is_none() {
         return Err(AdminError::conflict(
-            "load balancing is not enabled: see `[balance]` and `capacity` in clusters.toml",
+            "load balancing is not enabled; configure `[balance]` and `capacity` in clusters.toml",
         ));
     }
     lock_quality(quality).record_pushed_load(
@@ -295,7 +295,7 @@ fn find_reporting_node<'p>(
         ([one], _) | ([], [one]) => Ok(*one),
         ([], []) => Err(unknown()),
         ([], _) => Err(AdminError::not_found(format!(
-            "the reporting address matches {} nodes; set `device_id` to `CLUSTER/NODE`",
+            "the address in the load report matches {} nodes; set `device_id` to `CLUSTER/NODE`",
             by_address.len()
         ))),
         (several, _) => {

@@ -160,7 +160,11 @@ fn find_route<'s>(
         a.is_steering().cmp(&b.is_steering()).then(service_for(a).demand.total_cmp(&service_for(b).demand))
     };
     routes.max_by(order).ok_or_else(|| match service {
-        Some(name) => AdminError::not_found(format!("no service `{name}` with {} records", family.rtype())),
-        None => AdminError::not_found(format!("no service steers {} queries", family.rtype())),
+        Some(name) => {
+            AdminError::not_found(format!("no service `{name}` with {} records was found", family.rtype()))
+        }
+        None => {
+            AdminError::not_found(format!("no service is configured to steer {} queries", family.rtype()))
+        }
     })
 }

@@ -120,8 +120,11 @@ pub(super) fn write_archive(
     let total_bytes: u64 = manifest.files.iter().map(|manifest_entry| manifest_entry.size_bytes).sum();
     if total_bytes > MAX_TOTAL_BYTES || manifest_json.len() as u64 > MAX_MANIFEST_BYTES {
         // `verify_archive` would reject the archive.
-        let message =
-            format!("{} files totaling {} MiB exceed the backup size limit", files.len(), total_bytes >> 20);
+        let message = format!(
+            "the backup size limit was exceeded ({} files, {} MiB in total)",
+            files.len(),
+            total_bytes >> 20
+        );
         return Err(io::Error::other(message));
     }
     let mut builder = Builder::new(writer);
@@ -233,7 +236,9 @@ fn verify_archive(file: &File) -> Result<(BackupManifest, Vec<(EntryPath, u64)>)
             .map_err(corrupt)?;
         total_bytes = manifest_entry.size_bytes.saturating_add(total_bytes);
         if manifest_entry.size_bytes > MAX_FILE_BYTES || total_bytes > MAX_TOTAL_BYTES {
-            return Err(format!("cannot read `{name}` from the archive: the backup size limit is exceeded"));
+            return Err(format!(
+                "cannot read `{name}` from the archive: the backup size limit would be exceeded"
+            ));
         }
         let matches_manifest = entry.header().entry_type() == EntryType::Regular
             && *entry.path_bytes() == *entry_name.as_bytes()

@@ -63,7 +63,7 @@ pub(crate) fn save_last_good(
     let mut unusable = unusable.filter(|path| is_archived(path)).peekable();
     if unusable.peek().is_some() {
         let previous = open_last_good(&path, &config)?
-            .ok_or("some files are unusable, and their last known good versions are not available")?;
+            .ok_or("some configuration files are unusable, and no last known good versions are available")?;
         for path in unusable {
             let bytes = previous.read_file(path).ok_or_else(|| {
                 format!("the last known good version of `{}` is not available", path.display())

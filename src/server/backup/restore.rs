@@ -129,7 +129,8 @@ fn resolve_destinations(
         } else if !is_allowed {
             let (path, directory) = (path.display(), path.parent().unwrap_or(Path::new("/")).display());
             return Err(format!(
-                "`{path}` is hidden or outside the allowed directories; to allow it, add `--into {directory}`"
+                "`{path}` is hidden or outside the allowed directories; to restore this file, add \
+                 `--into {directory}`"
             ));
         }
         paths.push(path);
@@ -169,7 +170,7 @@ fn load_and_validate(
             true => String::new(),
             false => {
                 format!(
-                    "the configuration was backed up from `{}`; check it for absolute paths",
+                    "the configuration was backed up from `{}`; check for absolute paths that need updating",
                     format_value(&original_path.to_string_lossy())
                 )
             }
@@ -438,7 +439,7 @@ fn unused_suffix(conflicts: &BTreeSet<PathBuf>) -> String {
     std::iter::once(DISPLACED_SUFFIX.to_owned())
         .chain(numbered)
         .find(is_free)
-        .expect("the sequence of suffixes is infinite")
+        .expect("an unused file name suffix should exist for renaming the existing files")
 }
 
 /// The files and directories that a restore has created so far.

@@ -33,7 +33,7 @@ pub(crate) fn restore_commits(state_dir: &Path, mirror: &GitMirror) -> StoredCom
         tracing::error!(
             target: "steerdns::server::pinned",
             commit = %pin.id,
-            "{COMMITS_FILE} was lost; commit {} remains pinned",
+            "{COMMITS_FILE} was missing or corrupt; restored the pin on commit {}",
             short_commit_id(&pin.id)
         );
     }

@@ -499,7 +499,8 @@ pub(crate) fn check_ancestry(
     }
     let (old, new) = (short_commit_id(active), short_commit_id(newest));
     let message = format!(
-        "not a descendant of the active commit {old} (run `steerdns rollback {new}` to apply it anyway)"
+        "not a descendant of the active commit {old} (run `steerdns rollback {new}` to apply the new commit \
+         anyway)"
     );
     Err(CommitError { kind: AdminErrorKind::Conflict, message, other_errors: 0, is_config_error: false })
 }

@@ -207,7 +207,7 @@ fn ensure_git_checkout(config_path: &Path, loader: &ConfigLoadFn) -> Result<(), 
             privileges::create_and_chown(&server_config.state, user.uid.into(), user.gid.into());
         chown_result.map_err(|error| {
             StartError(format!(
-                "cannot create or change the owner of `{}`: {error}",
+                "cannot create directory `{}` or change its owner: {error}",
                 server_config.state.display()
             ))
         })?;

@@ -85,7 +85,7 @@ fn run_map_maintenance(work: MapCacheUpdate, requests: &PublisherSender, audit_l
         Err(MapCacheError::DatabaseChanged(path)) => {
             tracing::warn!(
                 target: "steerdns::server::upkeep",
-                "the contents of `{}` changed without a change in size or modification time; reloading \
+                "the contents of `{}` changed although its size and modification time did not; reloading \
                  the file",
                 path.display()
             );

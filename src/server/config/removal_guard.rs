@@ -157,7 +157,7 @@ pub(crate) fn check_probe_limits(
     loaded: LoadedConfig,
     records: &DynamicZones,
 ) -> Result<LoadedConfig, Vec<Diagnostic>> {
-    let hint = "split the names among several `[dynamic.name]` patterns, each with a `check`";
+    let hint = "split the names among several `[dynamic.name]` patterns, each with its own `check`";
     let to_diagnostic = |message| Diagnostic::global_error(message).with_hint(hint);
     let diagnostics: Vec<Diagnostic> =
         records.describe_pool_overflows(&loaded.plan).into_iter().map(to_diagnostic).collect();

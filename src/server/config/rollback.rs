@@ -54,7 +54,8 @@ impl GitSync {
         );
         self.persist_commits().map(|()| reply.clone()).map_err(|error| {
             AdminError::storage(format!(
-                "{reply}; failed to save the pin (will retry; a restart before then would lose it): {error}"
+                "{reply}; failed to save the pin: {error}; will retry, but the pin will be lost if the \
+                 server restarts first"
             ))
         })
     }
@@ -109,7 +110,7 @@ impl GitSync {
             None => {
                 let reason = self.status.fetch_failure.as_ref().map(|failure| failure.message.to_string());
                 reply += &format!(
-                    " using the last successful fetch (the latest fetch failed: {})",
+                    " from the last fetched commit because the latest fetch failed ({})",
                     reason.unwrap_or_default()
                 );
                 match self.mirror.branch_tip(self.git_limit()) {
@@ -127,8 +128,8 @@ impl GitSync {
         match write_error {
             None => Ok(reply),
             Some(error) => Err(AdminError::storage(format!(
-                "{reply}; failed to save the change (will retry; a restart before then would restore the \
-                 pin): {error}"
+                "{reply}; failed to save the change: {error}; will retry, but the commit will be pinned \
+                 again if the server restarts first"
             ))),
         }
     }

@@ -307,8 +307,8 @@ pub(crate) fn find_premature_unsigning(plan: &Plan, trusted: &ParentDsExpiry, no
     let format_error = |(origin, until): (&Name, &Option<u64>)| match until {
         None => format!(
             "cannot disable DNSSEC for {origin} yet: the parent zone still has a DS record, so validating \
-             resolvers would reject every response; set `withdraw = true` in the zone's `[dnssec]` table, \
-             and remove the table once the DS record is gone"
+             resolvers would reject every response. Set `withdraw = true` in the zone's `[dnssec]` table, \
+             wait until the DS record is gone, and then remove the table"
         ),
         Some(until) => format!(
             "cannot disable DNSSEC for {origin} before {}: validating resolvers may have the DS record \

@@ -34,7 +34,7 @@ pub(crate) async fn monitor_sync(shared: ServerContext, fleet: FleetHandle, peer
             if !is_waiting && (peers.is_empty() || peers.iter().any(|peer| !peer.is_synced)) {
                 tracing::warn!(
                     target: "steerdns::server::writing::catching_up",
-                    "not all nameservers in the fleet have sent their dynamic records; serving dynamic zones \
+                    "dynamic records have not been received from some fleet members; serving dynamic zones \
                      from the local copy"
                 );
             }

@@ -159,7 +159,7 @@ impl UpdateService {
             [only] if !filter.includes_subdomains || filter.writer.is_some() => only,
             _ => {
                 return Err(AdminError::invalid(format!(
-                    "use `--by` to select the source of the records to delete: {}",
+                    "specify whose records to delete by setting `--by` to {}",
                     format_list(&writers, "or")
                 )));
             }

@@ -89,8 +89,8 @@ impl JournalStore {
         } else if is_missing {
             tracing::error!(
                 target: "steerdns::server::writing::store",
-                "{} is missing; restore it from a backup unless another nameserver in the fleet has the \
-                 dynamic records",
+                "{} is missing; if no other nameserver in the fleet has the dynamic records, restore the \
+                 file from a backup",
                 directory.join(JOURNAL_FILE).display()
             );
             report_loss(stats, "missing");

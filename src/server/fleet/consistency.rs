@@ -181,8 +181,8 @@ impl Fleet {
         for (name, member) in view.members.iter() {
             family.add_sample(&[("server", name)], up(member));
         }
-        let help = "Whether fleet members differ (1) or not (0) in their configuration, GeoIP databases, \
-                    health status or dynamic records.";
+        let help = "Whether fleet members have inconsistent configurations, GeoIP databases, health \
+                    statuses or dynamic records (1) or not (0).";
         let mut family = text.family("steerdns_fleet_differs", metrics::MetricKind::Gauge, help);
         for aspect in ["files", "databases", "verdicts"] {
             family.add_sample(&[("what", aspect)], u64::from(view.diverged_since.contains_key(aspect)));
@@ -268,7 +268,7 @@ impl Fleet {
             let days = format_count((remaining.as_secs() / 86_400) as usize, "day");
             let summary = format!(
                 "the fleet certificate of nameserver {} expires in {days} and has not been renewed; \
-                 check the nameserver that has the fleet's CA key",
+                 check that the nameserver with the fleet's CA key is reachable",
                 self.signer.name
             );
             conditions.push(condition(

@@ -214,7 +214,8 @@ impl Fleet {
                 Ok("revoked the nameserver's certificate".into())
             }
             FleetCommand::Unknown => {
-                Err("this release does not support the command; it was relayed but not applied".into())
+                Err("this steerdns version does not support the command, which was relayed but not applied"
+                    .into())
             }
         }
     }

@@ -173,7 +173,7 @@ fn prepare_join(state_dir: &Path, settings: &files::FleetConfig) -> Result<JoinC
         let (configured_name, certificate_name) = (&settings.name, &credentials.name);
         return Err(format!(
             "the name in `[fleet]` is `{configured_name}`, but the fleet certificate was issued to \
-             `{certificate_name}`; check whether the state directory belongs to `{certificate_name}`"
+             `{certificate_name}`; correct the name, or check that the state directory is this nameserver's own"
         ));
     }
     let credentials = Arc::new(credentials);

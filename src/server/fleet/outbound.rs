@@ -81,7 +81,7 @@ impl Fleet {
                 Arc::clone(name),
                 key.ok_or_else(|| {
                     AdminError::conflict(format!(
-                        "cannot remove `{server}`: this nameserver has never received its certificate"
+                        "cannot remove `{server}`: its certificate has never been received by this nameserver"
                     ))
                 })?,
             )

@@ -143,7 +143,7 @@ pub fn check_xdp_support(xdp_config: &XdpConfig, listen: &[SocketAddr]) -> Resul
     let missing = capabilities::missing_for_xdp();
     if !missing.is_empty() {
         line += &format!(
-            ", provided that the server has {} (missing from the current process)",
+            "; the server will need {}, which the current process does not have",
             missing.join(", ")
         );
     }

@@ -33,7 +33,7 @@ pub(crate) fn drop_privileges(
         let (user, first, count) = (&user.value.user, first.display(), unreadable.len());
         tracing::warn!(
             target: "steerdns::server::user",
-            "user `{user}` cannot read {count} of the configuration files (first: `{first}`), so reloads \
+            "user `{user}` cannot read {count} of the configuration files, including `{first}`, so reloads \
              will fail"
         );
     }

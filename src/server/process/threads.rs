@@ -18,7 +18,7 @@ const NICE_BACKGROUND: i32 = 5;
 /// Spawns a thread with the given name. Panics if the OS cannot create it.
 pub(crate) fn spawn_named(name: &str, body: impl FnOnce() + Send + 'static) -> JoinHandle<()> {
     let builder = thread::Builder::new().name(name.into());
-    builder.spawn(body).expect("the OS should be able to create a thread")
+    builder.spawn(body).expect("failed to spawn a thread")
 }
 
 /// Spawns a reduced-priority thread for work that can take seconds and that someone is waiting for, such as a

@@ -82,8 +82,8 @@ impl ServerStats {
                     it is renewed.";
         text.family("steerdns_signatures_total", MetricKind::Counter, help)
             .add_sample(&[], snapshot.signing.cache.generated.count());
-        let help = "Current SOA serial number of a zone. Zones that other metrics count as `zone=\"other\"` \
-                    are omitted.";
+        let help = "Current SOA serial number of a zone. Not reported for zones that other metrics group \
+                    under `zone=\"other\"`.";
         let mut serials = text.family("steerdns_zone_serial", MetricKind::Gauge, help);
         // Include only zones that are counted by name, because there may be thousands.
         let is_counted =
@@ -195,9 +195,9 @@ fn write_balance_metrics(text: &mut Exposition, balance: &BalanceStats) {
     let mut rise = text.family(
         "steerdns_way_rise_seconds",
         MetricKind::Gauge,
-        "Increase in the cost of the network path to a cluster over its baseline, in seconds. The cost is \
-         the probe latency plus a penalty for packet loss. Any increase common to all clusters is excluded. \
-         `family` is `ipv4` or `ipv6`.",
+        "Amount by which the cost of the network path to a cluster exceeds its baseline, in seconds. The \
+         cost is the probe latency plus a penalty for packet loss. Any increase common to all clusters is \
+         excluded. `family` is `ipv4` or `ipv6`.",
     );
     for (labels, path) in paths() {
         rise.add_sample(&labels, f64::from(path.rise_ms) / 1000.0);
@@ -284,8 +284,8 @@ fn write_failback_metrics(text: &mut Exposition, snapshot: &Snapshot) {
 
 /// Writes the seconds until each probed certificate expires, or 0 if it has expired.
 fn write_certificate_metrics(text: &mut Exposition, snapshot: &Snapshot, now: Instant) {
-    let help = "Time until a node's TLS certificate expires, in seconds, or 0 if it has expired. Refers to \
-                the certificate most recently seen at that address.";
+    let help = "Time until the TLS certificate most recently seen at a node's address expires, in seconds, \
+                or 0 if it has already expired.";
     let mut expiry = text.family("steerdns_certificate_expiry_seconds", MetricKind::Gauge, help);
     for target_state in snapshot.pools.iter().flat_map(|pools| &pools.targets) {
         let Some(certificate) = target_state.certificate else { continue };

@@ -92,7 +92,7 @@ pub(crate) async fn run_balancer(context: ServerContext, fleet: FleetHandle) {
         let Ok((returned_reranker, snapshot, measurements, rerankings)) = step.await else {
             tracing::error!(
                 target: "steerdns::server::balancing",
-                "the balancer failed and was reset; this is a bug"
+                "the load balancer failed unexpectedly and was reset; this is a bug"
             );
             reranker = Reranker::default();
             // Clear the active rerankings, because nothing else would undo them.

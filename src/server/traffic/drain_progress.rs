@@ -78,11 +78,11 @@ fn format_cache_time(runtime: &RuntimeOverride, node_count: usize, progress: &Dr
     let until = humanize_rfc3339(&progress.caches_expire);
     let end = match (progress.pending_servers.is_empty(), runtime.scheduled_start) {
         (true, None) => format!(", until {until}"),
-        (true, Some(_)) => format!(" after the start, until {until}"),
+        (true, Some(_)) => format!(" after the override starts, until {until}"),
         (false, _) => " after the override takes effect on all nameservers".to_owned(),
     };
     let expires_first = runtime.until.is_some_and(|expiry| expiry <= runtime.start_time() + cache_time);
-    let caveat = if expires_first { ", which is longer than the override lasts" } else { "" };
+    let caveat = if expires_first { ", but the override expires before then" } else { "" };
     format!(
         "{users} {nodes} for {}{end}{caveat}; connected clients stay until they disconnect",
         format_duration(cache_time)

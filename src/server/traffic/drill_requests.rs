@@ -114,9 +114,9 @@ pub(crate) fn resolve_selectors(
     match kill.len() {
         0 => Err(AdminError::invalid("a target is required, such as `--kill sin/sin-1`")),
         1..=MAX_KILL_TARGETS => kill.iter().map(selector).collect(),
-        _ => {
-            Err(AdminError::invalid(format!("too many targets (maximum {MAX_KILL_TARGETS}): use a pattern")))
-        }
+        _ => Err(AdminError::invalid(format!(
+            "too many targets (maximum {MAX_KILL_TARGETS}); use a pattern to match several nodes"
+        ))),
     }
 }
 

@@ -104,8 +104,8 @@ impl OverrideEffect {
         match write_error {
             None => Ok(message),
             Some(error) => Err(AdminError::storage(format!(
-                "{message}\nthe change is {state} but could not be saved (will retry; a restart before then \
-                 would lose it): {error}"
+                "{message}\nthe change is {state} but could not be saved: {error}; will retry, but the change \
+                 will be lost if the server restarts first"
             ))),
         }
     }
@@ -201,7 +201,7 @@ pub(crate) fn prepare_change(
                 .fold((0, 0), |(others, total), other| (others + usize::from(!replaces(other)), total + 1));
             if others >= MAX_OVERRIDES {
                 return Err(AdminError::conflict(format!(
-                    "too many runtime overrides ({total}): move some to the configuration"
+                    "too many runtime overrides ({total}); move some of them to the configuration"
                 )));
             }
             let end = match entry.until {
@@ -294,7 +294,7 @@ pub(crate) fn prepare_change(
                     ))
                 }
                 None if existing.is_empty() && scope == ClearScope::Local => {
-                    Err(AdminError::not_found("this nameserver has no local (`--here`) overrides"))
+                    Err(AdminError::not_found("this nameserver has no local overrides (set with `--here`)"))
                 }
                 None if existing.is_empty() => Err(AdminError::not_found("no overrides are set")),
                 None => Err(AdminError::not_found(format!(
@@ -388,8 +388,8 @@ fn describe_shortfalls(
     let consequence = match entry.kind {
         OverrideKind::Drain => "the drained nodes stay in rotation",
         _ => {
-            "clients will use the other address family if available, or else get the response that \
-             `all_down` specifies"
+            "clients will use the other address family if it is available; otherwise, they will receive \
+             the response set by `all_down`"
         }
     };
     for name in &unserved {

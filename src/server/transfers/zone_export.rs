@@ -226,7 +226,7 @@ pub(crate) async fn run_zone_export(
                 }
             }
             Err(error) => {
-                tracing::error!(target: "steerdns::server::exporting", "failed to build zone versions for secondaries: {error}")
+                tracing::error!(target: "steerdns::server::exporting", "failed to prepare updated zones for transfer to secondaries: {error}")
             }
         }
         tokio::time::sleep(MIN_VERSION_INTERVAL).await;

@@ -125,7 +125,7 @@ fn server_falls_back_to_sockets_and_reports_why_when_xdp_is_unavailable() {
         );
         let limited = serve_as_service(&readable_fixture(), DOCUMENTED_CAPABILITIES, 1);
         assert_eq!(
-            assert_fallback(limited, "the locked memory limit is too low to lock 8 MiB"),
+            assert_fallback(limited, "the locked memory limit is below the required 8 MiB"),
             [CAP_NET_BIND_SERVICE]
         );
         assert!(server_link_info()["xdp"].is_null());

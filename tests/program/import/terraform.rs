@@ -59,7 +59,7 @@ fn plan_of_new_resources_links_zones_checks_and_pools_by_reference() {
     assert_contains_all(
         &diagnostics,
         &[
-            "(aws_route53_record.new):1:1: warning: the plan has values that are known only after apply: `records`",
+            "(aws_route53_record.new):1:1: warning: the plan has values that are unknown until `terraform apply` runs: `records`",
             "private zone `example.com.`",
         ],
     );
@@ -120,7 +120,7 @@ fn route53_routing_policies_match_the_direct_import() {
         &[
             "cannot import `tomorrow_routing_policy`",
             "unsupported resource type `aws_route53_traffic_policy_instance`",
-            "managed elsewhere",
+            "not managed by this Terraform configuration",
         ],
     );
 }

@@ -127,7 +127,10 @@ async fn missing_and_invalid_responses_are_reported() {
 
     let old = spawn_udp_server(|_, request| vec![handshake_reply(request, 4, 2, 1)]).await;
     let result = probe_once(srt_check(None, SrtRejectPolicy::Pass), old.addr, LONG_TIMEOUT).await;
-    assert_eq!(result, "handshake: expected version 5 with magic 0x4a17, got version 4 with 0x0002");
+    assert_eq!(
+        result,
+        "handshake: expected version 5 with magic number 0x4a17, got version 4 with magic number 0x0002"
+    );
 
     let stuck = spawn_udp_server(|_, request| vec![handshake_reply(request, 5, 0x4A17, 1)]).await;
     let result = probe_once(srt_check(Some("a"), SrtRejectPolicy::Pass), stuck.addr, 5 * SHORT_TIMEOUT).await;

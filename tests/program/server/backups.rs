@@ -291,8 +291,7 @@ fn an_unusable_configuration_is_neither_saved_nor_restored() {
     run_ok(&["backup", absolute.to_str().unwrap()], &fixture.config_path());
     let new_config = backup_dir.path().join("new/steerdns.toml");
     let message = run_rejected(&["restore", absolute.to_str().unwrap()], &new_config, backup_dir.path());
-    let expected =
-        format!("backed up from `{}`; check it for absolute paths", fixture.config_path().display());
+    let expected = format!("backed up from `{}`; check for absolute paths", fixture.config_path().display());
     assert!(message.contains(&expected), "{message}");
     let message = run_ok(&["restore", archive.to_str().unwrap()], &new_config);
     assert!(

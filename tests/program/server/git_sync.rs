@@ -390,7 +390,7 @@ fn rollback_pins_a_commit_until_resume() {
     assert_eq!(
         summary,
         format!(
-            "commit {} is pinned; new commits on branch main are not applied (pinned by ana: three fails)",
+            "commit {} was pinned by ana (reason: three fails); new commits on branch main are not applied",
             &two[..12]
         )
     );

@@ -111,7 +111,8 @@ pub(super) fn parse_load_source(
     let client_baseline = take_client_baseline(&mut table, diagnostics);
     if rate && client_baseline.is_some() {
         let message = "`load` cannot have both `clients = true` and `rate = true`";
-        let hint = "remove `rate` if the value is the current number of clients, or else remove `clients`";
+        let hint =
+            "if the value is the current number of clients, remove `rate`; otherwise, remove `clients`";
         diagnostics.push(Diagnostic::error(value.key_span.clone(), message).with_hint(hint));
     }
     let metric = match (json, prometheus) {

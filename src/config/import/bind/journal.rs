@@ -56,8 +56,10 @@ pub(in crate::import) fn apply_journal(
     if changes.is_empty() {
         return;
     }
-    let message =
-        format!("the zone file is missing {} from journal `{path}`", format_count(changes.len(), "change"));
+    let message = format!(
+        "journal `{path}` contains {} not yet written to the zone file",
+        format_count(changes.len(), "change")
+    );
     warn(
         message,
         "the imported zone file includes the changes from the journal; import again if the zone changes \

@@ -48,7 +48,7 @@ pub(super) fn parse_zones(
             );
             diagnostics.push(domain.warning(
                 message,
-                "select a tag with `--view`, and import each tag into a separate directory",
+                "import each tag into a separate directory, using `--view` to select the tag",
             ));
             continue;
         }

@@ -114,7 +114,8 @@ fn add_records(
         {
             settings.record_setting(
                 key,
-                "the record is served as is to all clients, without this provider feature",
+                "steerdns does not support this provider feature and serves the record unchanged to \
+                     all clients",
                 &owner,
                 &span,
             );

@@ -125,8 +125,8 @@ pub(super) fn build_rules(
         let message = "`skip_first` is not imported for distance-based routing";
         builder.diagnostics.push(map.warning(
             message,
-            "gdnsd uses the second-nearest datacenter, but steerdns uses the nearest; add rules for \
-                 clients that should go elsewhere",
+            "gdnsd uses the second-nearest datacenter, but steerdns uses the nearest; add rules to route \
+                 clients to other clusters",
         ));
     }
     builder.rules
@@ -189,7 +189,7 @@ impl GeoMapRuleBuilder<'_> {
                     self.map.get("geoip_db").is_some() && !ISO_REGION_COUNTRIES.contains(&country.code());
                 if subdivision.is_some() && is_fips {
                     let message = format!(
-                        "region `{}` in {country} is a FIPS 10-4 code, as used by gdnsd 2 databases",
+                        "region `{}` in {country} is a FIPS 10-4 code, which is not supported",
                         format_value(key)
                     );
                     return Err(MapKeyError::Unsupported {
@@ -249,7 +249,7 @@ impl GeoMapRuleBuilder<'_> {
                 Some(prefix) if !sites.is_empty() => networks.push((prefix, sites)),
                 _ => {
                     let message = format!(
-                        "`{}` is not a valid network, or has no usable datacenters",
+                        "network `{}` is invalid or has no usable datacenters",
                         format_value(&entry.key)
                     );
                     self.diagnostics.push(

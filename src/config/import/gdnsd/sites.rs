@@ -160,7 +160,8 @@ impl GdnsdSiteParser<'_, '_> {
         let answers = (sum.round() as usize).max(1);
         if site.nodes.iter().any(|node| node.weight != max_weight) {
             let message = format!(
-                "with `multi`, gdnsd returns a varying number of addresses for `{}`, based on their weights",
+                "with `multi`, gdnsd returns a varying number of addresses for `{}`, depending on the \
+                     address weights",
                 site.name
             );
             let hint = format!(

@@ -154,7 +154,7 @@ impl OctoDnsConfig<'_> {
         if let Some(processors) =
             zone.get("processors").filter(|processors| !processors.elements().is_empty())
         {
-            let message = format!("the processors for zone `{}` are not applied", format_value(name));
+            let message = format!("the octoDNS processors for zone `{}` are ignored", format_value(name));
             diagnostics.push(
                 processors.warning(message, "the records are imported as they appear in the YAML files"),
             );

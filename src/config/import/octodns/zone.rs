@@ -128,8 +128,7 @@ pub(super) fn build_zone(
         if records.iter().all(|record| record.name != "ns1") {
             lines.push(("ns1 3600 A 192.0.2.53".into(), file_start.clone()));
         }
-        let message =
-            format!("zone `{origin}` has no NS records because octoDNS leaves them to the provider");
+        let message = format!("zone `{origin}` has no NS records because the DNS provider manages them");
         let hint =
             "replace the placeholder `ns1` in the zone file with your nameservers' names and addresses";
         diagnostics.push(Diagnostic::warning(file_start.clone(), message).with_hint(hint));

@@ -58,8 +58,10 @@ fn load_zones_dir(
     if names.is_empty() {
         let message =
             format!("no zones found in `{}` (`zones_dir`)", format_value(&directory.to_string_lossy()));
-        diagnostics
-            .push(setting.warning(message, "if the directory contains zones, copy it next to this file"));
+        diagnostics.push(setting.warning(
+            message,
+            "if the directory contains zones, copy the directory to the same location as this file",
+        ));
     }
     let load = |name: &str| {
         if !name.ends_with(".yaml") && !name.ends_with(".yml") {

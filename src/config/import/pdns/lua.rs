@@ -114,7 +114,11 @@ const MAX_EXPANDED_EXPRS: usize = 10_000;
 /// Counts one more condition in an `or` or `and` chain, and fails at the limit. Each adds a nesting level, so
 /// an unbounded chain would overflow the stack.
 fn increment_chain_len(chain_len: usize) -> Result<usize, String> {
-    if chain_len >= MAX_RULES { Err(format!("more than {MAX_RULES} conditions")) } else { Ok(chain_len + 1) }
+    if chain_len >= MAX_RULES {
+        Err(format!("too many conditions (the maximum is {MAX_RULES})"))
+    } else {
+        Ok(chain_len + 1)
+    }
 }
 
 struct LuaParser {
@@ -211,7 +215,7 @@ impl LuaParser {
     fn enter_nesting(&mut self) -> Result<(), String> {
         self.depth += 1;
         if self.depth > MAX_NESTING_DEPTH {
-            Err(format!("more than {MAX_NESTING_DEPTH} levels of nesting"))
+            Err(format!("expressions are nested more than {MAX_NESTING_DEPTH} levels deep"))
         } else {
             Ok(())
         }

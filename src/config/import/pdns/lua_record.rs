@@ -120,7 +120,7 @@ impl LuaConverter<'_> {
     ) -> Result<bool, String> {
         self.blocks_visited += 1;
         if self.blocks_visited > MAX_RULES {
-            return Err("too many conditions".into());
+            return Err("the Lua code has too many conditions".into());
         }
         for (index, statement) in statements.iter().enumerate() {
             match statement {
@@ -179,7 +179,10 @@ impl LuaConverter<'_> {
         {
             for (_, pair) in arguments.first().map(table_entries).unwrap_or_default() {
                 let [(_, nets), (_, values)] = table_entries(pair) else {
-                    return Err("`view` expects pairs of networks and values".into());
+                    return Err(
+                        "each entry passed to `view` must contain a list of networks and a list of values"
+                            .into(),
+                    );
                 };
                 self.convert_return(
                     values,
@@ -190,7 +193,7 @@ impl LuaConverter<'_> {
         }
         let sites = self.add_selection_sites(expr)?;
         if self.rules.len() + client_matches.len() > MAX_RULES {
-            return Err("too many conditions".into());
+            return Err("the Lua code has too many conditions".into());
         }
         let rule = |clients: &ClientMatch| ImportedRule {
             clients: clients.clone(),
@@ -210,7 +213,7 @@ impl LuaConverter<'_> {
                 LuaExpr::Str(_) | LuaExpr::Table(_) => {
                     Ok(vec![vec![self.add_site(&collect_strings(expr), 0, &[])?]])
                 }
-                _ => Err("unsupported return value".into()),
+                _ => Err("the Lua code returns an unsupported type of value".into()),
             };
         };
         let argument = |index: usize| arguments.get(index).ok_or(format!("`{name}` is missing an argument"));
@@ -284,7 +287,7 @@ impl LuaConverter<'_> {
         let mut site = ImportedSite { max_answers: 1, ..ImportedSite::default() };
         for (number, (_, pair)) in (1..).zip(table_entries(values)) {
             let [(_, LuaExpr::Number(weight)), (_, LuaExpr::Str(address))] = table_entries(pair) else {
-                return Err("expected a list of weight and address pairs".into());
+                return Err("expected a list of pairs, each containing a weight and an address".into());
             };
             add_node(
                 &mut site.nodes,

@@ -36,11 +36,12 @@ impl Route53Converter<'_> {
             (true, false) => Some(("up", "disabled")),
             (false, true) => {
                 let message = format!(
-                    "health check `{}` is inverted (healthy when the probe fails), which is not supported",
+                    "health check `{}` is inverted (it passes when the probe fails), but inverted \
+         checks are not supported",
                     format_value(id)
                 );
-                let hint = "the nodes are imported as forced up; add an `exec` health check that inverts \
-                            the result, then remove `override` from the nodes";
+                let hint = "the imported nodes are forced up; add an `exec` health check that inverts \
+         the result, then remove `override` from the nodes";
                 diagnostics.push(config.warning(message, hint));
                 Some(("up", "inverted"))
             }

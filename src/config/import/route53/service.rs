@@ -230,8 +230,8 @@ impl Route53Converter<'_> {
                 let message = format!("`{owner}` has nested weights, which are not supported");
                 diagnostics.push(record.warning(
                     message,
-                    "the outer weight is split evenly between the addresses; review each `weight` in \
-                         zones/clusters.toml",
+                    "the weight of the parent record is split evenly among the nested addresses; \
+         review each `weight` in zones/clusters.toml",
                 ));
             }
             // The weight applies to the record, regardless of how many addresses it has.
@@ -300,8 +300,8 @@ impl Route53Converter<'_> {
             let message = format!("`{owner}` has nested routing policies that cannot be converted");
             diagnostics.push(record.warning(
                 message,
-                "the record is not imported, so its clients receive the remaining records; add the missing \
-                 routing manually",
+                "the record is not imported, so clients are routed using the remaining \
+         records; add the missing routing rules manually",
             ));
         }
     }

@@ -169,8 +169,8 @@ fn build_site(
                        cannot read that status";
         diagnostics.push(balancer.warning(
             message,
-            "steerdns probes the load balancer addresses instead; add the backends' health check to \
-             zones/clusters.toml",
+            "steerdns probes the load balancer addresses instead; add a health check for \
+         the backends to zones/clusters.toml",
         ));
     }
     site

@@ -104,7 +104,7 @@ fn warn_unsupported_resources(state: &TerraformState, diagnostics: &mut Vec<Diag
             RECORD_TYPES.iter().chain(&RELATED_TYPES).any(|types| types.contains(&&*resource.resource_type));
         if is_supported && !resource.pending.is_empty() {
             let message = format!(
-                "the plan has values that are known only after apply: {}",
+                "the plan has values that are unknown until `terraform apply` runs: {}",
                 format_truncated_list(&resource.pending)
             );
             diagnostics.push(resource.value.warning(

@@ -87,12 +87,14 @@ pub(super) fn fill_unknown_values(
     }
     if is_filled {
         let message = format!(
-            "plan `{}` creates new resources, so their relationships are inferred from references",
+            "plan `{}` creates resources that have no IDs yet, so the links between \
+         resources are inferred from their references",
             format_value(path)
         );
         diagnostics.push(global_warning(message).with_hint(
-            "plans do not show conditionals or function calls; review the generated files, or import the \
-             state after `terraform apply`",
+            "the inferred links may be wrong, because plans omit conditionals and \
+         function calls; review the generated files, or import the state after \
+         `terraform apply`",
         ));
     }
 }

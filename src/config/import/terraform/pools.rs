@@ -67,8 +67,8 @@ pub(super) fn merge_weighted_sites(
         }
         if site.max_answers == 0 && site.nodes.len() > 1 || site.min_nodes > 1 {
             let message = format!(
-                "the addresses of `{}` form a group that shares one weight and is returned or removed as a \
-                 whole",
+                "the source configuration weights and fails over the addresses of `{}` as a \
+         group, which steerdns does not support",
                 format_value(&site.name)
             );
             diagnostics.push(context.warning(

@@ -142,7 +142,8 @@ impl<'s> TerraformZones<'s> {
     fn add_unmanaged_zone(&mut self, origin: Name, span: &SourceSpan, diagnostics: &mut Vec<Diagnostic>) {
         if !self.builders.contains_key(&origin) {
             let message = format!(
-                "zone `{origin}` is managed elsewhere and may have records that are not in the input files"
+                "zone `{origin}` is not managed by this Terraform configuration and may have \
+         records that are not in the input files"
             );
             diagnostics.push(
                 Diagnostic::warning(span.clone(), message)

@@ -81,7 +81,7 @@ pub(super) fn parse_form_body(
     if text.split("=+").skip(1).any(|rest| rest.starts_with(|first: char| first.is_ascii_digit())) {
         let diagnostic = Diagnostic::warning(
             value.span.clone(),
-            "`body` contains a `+` before a number; in form data, `+` is decoded as a space",
+            "`body` contains a `+` before a number, but `+` is decoded as a space in form data",
         );
         diagnostics.push(diagnostic.with_hint("encode the plus sign as `%2B`"));
     }

@@ -152,7 +152,8 @@ fn parse_basic_auth_user(
 /// Parses a built-in template for part of an alert request. Its only placeholder is `{{token}}`, which stands
 /// for the receiver's secret token. Panics if it is invalid.
 fn token_template(text: &str) -> MessageTemplate {
-    MessageTemplate::parse(text, &[TOKEN_PLACEHOLDER]).expect("`{{token}}` is a known placeholder")
+    MessageTemplate::parse(text, &[TOKEN_PLACEHOLDER])
+        .expect("built-in token templates should contain no placeholders other than `{{token}}`")
 }
 
 /// Parses a receiver's URL, such as `http://host:port/path` or `https://[v6]/`, and reports errors at

@@ -307,8 +307,10 @@ fn parse_nsap(
             "invalid {field_name} `%`: expected `0x` followed by pairs of hexadecimal digits"
         ))
     })?;
-    let byte_at =
-        |offset| u8::from_str_radix(&digits[offset..offset + 2], 16).expect("two hexadecimal digits");
+    let byte_at = |offset| {
+        u8::from_str_radix(&digits[offset..offset + 2], 16)
+            .expect("two validated hexadecimal digits should parse as a u8")
+    };
     out.extend((0..digits.len()).step_by(2).map(byte_at));
     Ok(())
 }
@@ -355,7 +357,8 @@ fn parse_hex_groups(
         )));
     }
     for part in parts {
-        let value = u16::from_str_radix(part, 16).expect("at most four hexadecimal digits");
+        let value = u16::from_str_radix(part, 16)
+            .expect("a validated group of up to four hexadecimal digits should parse as a u16");
         out.extend(&value.to_be_bytes()[2 - digits / 2..]);
     }
     Ok(())

@@ -22,7 +22,8 @@ pub(crate) fn lint_rdata(rtype: u16, rdata: &[u8], zone: &Name) -> Option<(Strin
                     "{} record has `no-default-alpn` but no `alpn`, so it offers no protocols",
                     type_mnemonic(rtype)
                 ),
-                "add a protocol, such as `alpn=h2`; clients ignore records without one (RFC 9460 §7.1.1)"
+                "add a protocol, such as `alpn=h2`; clients ignore records that offer no protocols (RFC \
+             9460 §7.1.1)"
                     .into(),
             )),
             _ => None,

@@ -26,7 +26,7 @@ pub(super) fn parse_type_bitmap(
     }
     for (window, bits) in windows {
         out.push(window);
-        out.push(u8::try_from(bits.len()).expect("a window has at most 32 bytes"));
+        out.push(u8::try_from(bits.len()).expect("a type bitmap window should be at most 32 bytes long"));
         out.extend(bits);
     }
     Ok(())

@@ -211,7 +211,7 @@ impl QueryCounters {
 /// Allocates a table of zeros directly on the heap.
 fn zeroed_table<T: Default + std::fmt::Debug, const ROWS: usize>() -> Box<[T; ROWS]> {
     let rows: Vec<T> = (0..ROWS).map(|_| T::default()).collect();
-    rows.try_into().expect("the vector has exactly ROWS elements")
+    rows.try_into().expect("the counter table has exactly ROWS rows")
 }
 
 #[cfg(test)]

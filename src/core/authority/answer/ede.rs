@@ -9,7 +9,7 @@ pub(super) static NOT_SERVED: ExtendedError =
     ExtendedError { code: EDE_NOT_AUTHORITATIVE, text: "not authoritative for this name" };
 /// The class is not IN.
 pub(super) static UNSUPPORTED_CLASS: ExtendedError =
-    ExtendedError { code: EDE_NOT_SUPPORTED, text: "only class IN and a few class CH names are supported" };
+    ExtendedError { code: EDE_NOT_SUPPORTED, text: "unsupported query class; use class IN" };
 /// The type is a meta-type that is not served.
 pub(super) static UNSUPPORTED_META_TYPE: ExtendedError =
     ExtendedError { code: EDE_NOT_SUPPORTED, text: "unsupported query type" };
@@ -24,7 +24,7 @@ pub(super) static ALL_DOWN: ExtendedError = ExtendedError { code: EDE_OTHER, tex
 /// All addresses of the queried family are down, and the other family works.
 pub(super) static FAMILY_DOWN: ExtendedError = ExtendedError {
     code: EDE_OTHER,
-    text: "all nodes are down for this address family; query the other family",
+    text: "all nodes are down for this address family; the other family is available",
 };
 /// The zone should be signed, but its keys cannot be read.
 pub(super) static NO_KEYS: ExtendedError =
@@ -43,7 +43,7 @@ pub(super) static HEALTH_UNKNOWN: ExtendedError =
     ExtendedError { code: EDE_OTHER, text: "server is starting; health status is not available yet" };
 /// The first version of a dynamic zone has not been built yet.
 pub(super) static ZONE_NOT_READY: ExtendedError =
-    ExtendedError { code: EDE_OTHER, text: "zone was just loaded and is not ready for transfer yet" };
+    ExtendedError { code: EDE_OTHER, text: "zone is not ready for transfer yet; try again later" };
 /// A dynamic zone may still be missing records after startup.
 pub(super) static CATCHING_UP: ExtendedError =
     ExtendedError { code: EDE_OTHER, text: "server is starting and still syncing records from the fleet" };

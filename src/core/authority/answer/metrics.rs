@@ -163,7 +163,7 @@ impl QueryTotals {
 
     /// Writes the histogram of ECS scope lengths for each address family.
     fn write_scope_histogram(&self, exposition: &mut Exposition) {
-        let help = "ECS scope prefix length in responses, by the client subnet's address family.";
+        let help = "Prefix length of the ECS scope in responses, by address family of the client subnet.";
         for (index, family) in IpFamily::ALL.into_iter().enumerate() {
             let scopes = sum_counters(&self.thread_counters, |counters| &counters.scopes[index]);
             let mut start = 0;

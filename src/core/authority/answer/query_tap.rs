@@ -324,7 +324,7 @@ impl TapReceiver {
         let chunk = self
             .messages
             .read_chunk(query_len + response_len)
-            .expect("messages are queued before their header");
+            .expect("the query tap queues each query and response before their header");
         let (front, rest) = chunk.as_slices();
         bytes.clear();
         bytes.extend_from_slice(front);

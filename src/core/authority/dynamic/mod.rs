@@ -119,8 +119,9 @@ impl DynamicZones {
         let format_warning =
             |((origin, writer, reason), count): ((&Name, &RrsetWriter, UnservedReason), usize)| {
                 let (sets, are) = if count == 1 { ("RRset", "is") } else { ("RRsets", "are") };
-                let writer_name =
-                    writer.cluster().map_or("the zone's `keys`".into(), |key| format!("cluster `{key}`"));
+                let writer_name = writer
+                    .cluster()
+                    .map_or("the zone's update keys".into(), |key| format!("cluster `{key}`"));
                 format!(
                     "{count} {sets} written to {origin} by {writer_name} {are} no longer served: {}",
                     reason.description()
@@ -175,7 +176,7 @@ impl DynamicZones {
                 let count = sizes.into_iter().max().unwrap_or(0);
                 if count > FAMILY_ADDRESSES_MAX {
                     warnings.push(format!(
-                        "the dynamic records of cluster `{}` in {} would require one health check to probe \
+                        "cluster `{}` has too many dynamic addresses in {}: a health check would probe \
                          {count} nodes, but the limit is {FAMILY_ADDRESSES_MAX}",
                         cluster.key, served.origin
                     ));

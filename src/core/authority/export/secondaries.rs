@@ -329,14 +329,14 @@ impl SecondaryProblem {
             }
             SecondaryProblem::Ahead(secondary_serial) => {
                 format!(
-                    "has serial {secondary_serial} for {zone}, which is ahead of the current serial {serial}, \
-                     and will ignore changes until the zone's serial exceeds {secondary_serial}"
+                    "has serial {secondary_serial} for {zone}, but the current serial is only {serial}; the \
+                     secondary will ignore changes until the zone's serial exceeds {secondary_serial}"
                 )
             }
             SecondaryProblem::StaleContent => {
                 format!(
-                    "has stale records for {zone} despite having the current serial {serial}, and will ignore \
-                     changes until the serial is increased"
+                    "has stale records for {zone} despite having the current serial {serial}; the secondary \
+                     will ignore changes until the serial is increased"
                 )
             }
             SecondaryProblem::NoZone => format!("does not serve {zone}"),

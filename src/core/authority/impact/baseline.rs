@@ -193,7 +193,7 @@ impl<'s> ImpactBaseline<'s> {
                     let count = counts.get(&cluster.key).copied().unwrap_or(0) as f64;
                     *rate = if *space > 0.0 { count * mean / space } else { 0.0 };
                 }
-                "based on the running server's query counts per cluster"
+                "based on the number of queries that the running server routed to each cluster"
             }
         };
         self.cluster_demand =

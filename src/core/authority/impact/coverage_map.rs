@@ -91,14 +91,14 @@ impl UnusedReason {
             }
             UnusedReason::Outranked => "other clusters rank higher for nearly all clients",
             UnusedReason::OutrankedByCountry => {
-                "other clusters rank higher for nearly all clients because clients are located only by \
-                 country; set `[geoip] builtin = \"regions\"`"
+                "other clusters rank higher for nearly all clients because geolocation has only \
+                 country-level precision; set `[geoip] builtin = \"regions\"`"
             }
             UnusedReason::BelowMinNodes => "fewer than `min_nodes` nodes are healthy",
             UnusedReason::NotProbed => "the nodes have not been probed yet",
             UnusedReason::Drained => "all healthy nodes are drained",
             UnusedReason::Down => "all nodes are down",
-            UnusedReason::Withdrawn => "all addresses are withdrawn from rotation",
+            UnusedReason::Withdrawn => "all addresses have been removed from rotation",
         }
     }
 }

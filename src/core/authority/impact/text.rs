@@ -282,11 +282,11 @@ pub(super) fn format_percentiles(percentiles: WeightedPercentiles, unit: &str) -
 /// node.
 fn format_degraded_cluster(degraded: &DegradedCluster) -> String {
     let busiest = match degraded.largest_node_increase() {
-        Some((node, factor)) => format!("; {} gets {factor:.2}x its previous traffic", node.node),
+        Some((node, factor)) => format!("; {} receives {factor:.2} times its previous traffic", node.node),
         None => String::new(),
     };
     let (share, cluster) = (format_percent(degraded.lost), &degraded.cluster);
-    format!("{share} of answers pointing to {cluster} contained a failed node{busiest}")
+    format!("{share} of the answers for cluster {cluster} included a failed node{busiest}")
 }
 
 /// Formats a client share as percentages: overall, by address family and, if known, of the queries.

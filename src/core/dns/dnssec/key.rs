@@ -101,7 +101,8 @@ impl PublicKey {
         };
         if bytes.len() != algorithm.public_key_len() || ![ZSK, KSK].contains(&flags) {
             return Err(
-                "has a DNSKEY record with an invalid key length or flags (flags must be 256 or 257)".into()
+                "has an invalid DNSKEY record: the key length is wrong, or the flags are not 256 or 257"
+                    .into(),
             );
         }
         Ok(PublicKey { flags, algorithm, bytes: bytes.into() })

@@ -147,7 +147,8 @@ fn has_valid_hash(
     peer: IpAddr,
 ) -> bool {
     // Compare as one 64-bit word, so that timing does not reveal how many bytes of a guess are correct.
-    let presented = u64::from_ne_bytes(server[8..].try_into().expect("the hash is the last 8 of 16 bytes"));
+    let presented =
+        u64::from_ne_bytes(server[8..].try_into().expect("a 16-byte server cookie ends with an 8-byte hash"));
     server[0] == VERSION && u64::from_ne_bytes(compute_hash(secret, client, server, peer)) == presented
 }
 

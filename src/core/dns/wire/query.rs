@@ -111,7 +111,7 @@ pub fn parse_query_into(
     }
     let formerr = QueryRejection::Respond { rcode: rcode::FORMERR, question_end: HEADER_LEN, error: None };
     let [_, _, _, _, counts @ ..] =
-        prefix.first_chunk::<HEADER_LEN>().expect("the prefix is longer than a header");
+        prefix.first_chunk::<HEADER_LEN>().expect("the query prefix is longer than a DNS header");
     let counts = u64::from_be_bytes(*counts);
     if counts >> 48 != 1 {
         return Err(reject_bad_question_count(buf, len, query));

@@ -325,7 +325,7 @@ impl<'t> ZoneCompiler<'t> {
 
     /// Returns the ID of the DNAME at `node`, registering it on first use.
     fn intern_dname(&mut self, node: &TreeNode) -> DnameId {
-        let set = node.rrset(rtype::DNAME).expect("only called for nodes with a DNAME");
+        let set = node.rrset(rtype::DNAME).expect("a node passed to `intern_dname` has a DNAME record");
         if let Some(id) = self.dnames.get(&node.name) {
             return *id;
         }

@@ -227,7 +227,8 @@ impl<'t> TemplateBuilder<'t> {
             return OwnerPointer { bytes: [0xc0, QNAME_OFFSET as u8], needs_shift: false };
         }
         let offset = self.compressor.find_offset(name.as_wire());
-        let offset = offset.expect("an earlier record wrote the name within compression pointer range");
+        let offset = offset
+            .expect("the owner name was already written at an offset that a compression pointer can reach");
         OwnerPointer {
             bytes: (0xc000 | offset).to_be_bytes(),
             needs_shift: self.scope != TemplateScope::Exact,

@@ -180,7 +180,8 @@ impl ProbeScheduler {
             if is_canary {
                 self.canaries.push(serial);
             }
-            let scheduled = self.targets.get_mut(&serial).expect("the target was retained or just added");
+            let scheduled =
+                self.targets.get_mut(&serial).expect("every configured probe target is in the scheduler");
             scheduled.timer.update_check(&entry.spec.key, entry.spec.check.clone(), now);
             scheduled.timer.tracker_mut().set_withdrawn(entry.is_withdrawn);
             (scheduled.spec, scheduled.reported) = (entry.spec.clone(), entry.status.clone());

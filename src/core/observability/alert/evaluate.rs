@@ -228,14 +228,14 @@ fn capacity_shortage_condition(snapshot: &Snapshot, now: Duration) -> Option<Ale
     let full = match full.len() {
         count if count == up => "all available clusters".into(),
         count if count > MAX_NAMED_CLUSTERS => {
-            format!("the {count} clusters available to the affected clients")
+            format!("the {count} clusters that the affected clients can use")
         }
-        _ => format!("{} (no other cluster is available to the affected clients)", full.join(", ")),
+        _ => format!("the clusters that the affected clients can use ({})", full.join(", ")),
     };
     let shortfall = reranking.shortage;
     let summary = format!(
-        "insufficient capacity: demand exceeds the capacity of {full} by {shortfall:.0}, based on \
-         reported load"
+        "insufficient capacity: reported load exceeds the total capacity of {full} by {shortfall:.0} \
+         capacity units"
     );
     Some(AlertCondition::server_wide(AlertKind::CapacityShort, summary, now))
 }
@@ -288,7 +288,7 @@ fn detect_cluster_outage(
                 kind: AlertKind::ClusterShort,
                 summary: format!(
                     "cluster {cluster} has too few healthy nodes for {family}: {up} available, {needed} \
-                     required {}; unavailable: {}{}{}",
+                     required {}; unavailable nodes: {}{}{}",
                     details(),
                     names.join(", "),
                     failover_note(snapshot, pool, analyzer),
@@ -316,7 +316,7 @@ fn most_common_cause<'p, 's: 'p>(pools: impl IntoIterator<Item = &'p PoolEvaluat
             }
         }
     }
-    let others = if counts.len() > 1 { ", and other errors" } else { "" };
+    let others = if counts.len() > 1 { ", among other errors" } else { "" };
     let (cause, _) = counts.into_iter().max_by_key(|(_, count)| *count)?;
     Some(format!("{cause}{others}"))
 }
@@ -342,7 +342,10 @@ fn failover_note(
         match keys.len() {
             0 => "; other clusters are serving all traffic".into(),
             1..=MAX_NAMED_CLUSTERS => format!("; traffic has failed over to {}", keys.join(", ")),
-            _ => format!("; traffic has failed over to {} and others", keys[..MAX_NAMED_CLUSTERS].join(", ")),
+            _ => format!(
+                "; traffic has failed over to several clusters, including {}",
+                keys[..MAX_NAMED_CLUSTERS].join(", ")
+            ),
         }
     } else {
         "; some clients have no healthy cluster to fail over to".into()

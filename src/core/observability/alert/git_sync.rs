@@ -98,8 +98,8 @@ pub fn repository_conditions(state: &GitSyncState) -> Vec<AlertCondition> {
     });
     let pinned = state.pin.as_ref().map(|CommitPin { operator, reason, since, .. }| {
         let summary = format!(
-            "commit {active_id} is pinned; new commits on branch {branch} are not applied (pinned by \
-             {operator}: {reason})"
+            "commit {active_id} was pinned by {operator} (reason: {reason}); new commits on branch {branch} \
+             are not applied"
         );
         condition(AlertKind::CommitPinned, *since, summary)
     });
@@ -151,8 +151,8 @@ mod tests {
             [
                 "commit fedc was rejected; still running 0123456789ab: zones/x.test.zone:3:1: error \
                  (and 2 more)",
-                "commit 0123456789ab is pinned; new commits on branch main are not applied (pinned by ana: \
-                 b is slow)"
+                "commit 0123456789ab was pinned by ana (reason: b is slow); new commits on branch main are \
+                 not applied"
             ]
         );
     }

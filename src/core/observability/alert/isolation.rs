@@ -46,7 +46,7 @@ fn describe_isolation(snapshot: &Snapshot) -> String {
         total += usize::from(state.local_verdict.verdict != Verdict::Unknown);
     }
     format!(
-        "this nameserver may be isolated from the network: most canaries and {failing} of {total} targets \
+        "this nameserver may be isolated from the network: {failing} of {total} targets and most canaries \
          are failing; {effect}"
     )
 }
@@ -85,7 +85,7 @@ fn detect_ambiguous_outage(snapshot: &Snapshot) -> Option<(String, Instant)> {
     let first = failed.iter().map(|state| state.local_verdict.since).min()?;
     let within_secs = last.saturating_duration_since(first).as_secs() + 1;
     let summary = format!(
-        "all nodes are failing ({clusters} clusters within {within_secs}s); without canaries, this \
+        "all nodes are failing ({clusters} clusters failed within {within_secs}s); without canaries, this \
          nameserver cannot distinguish a local network fault from a global outage, such as a bad release"
     );
     Some((summary, last))
@@ -103,7 +103,7 @@ fn detect_isolated_family(snapshot: &Snapshot) -> Option<(String, Instant)> {
     let evidence = if has_canaries {
         "the canaries are also failing".into()
     } else {
-        format!("add an {name} canary to confirm")
+        format!("add an {name} canary to check this nameserver's connectivity")
     };
     let summary = format!(
         "no node is reachable over {name}: this nameserver may have lost {name} connectivity ({evidence})"

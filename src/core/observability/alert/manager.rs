@@ -253,7 +253,8 @@ impl AlertManager {
             let name = format!("{}{scope_suffix}/{}", kind.name(), now.as_millis()).into();
             let group = Arc::new(AlertGroup { name, scope });
             for (_, key) in &members {
-                let alert = self.alerts.get_mut(key).expect("group members are tracked alerts");
+                let alert =
+                    self.alerts.get_mut(key).expect("every member of an alert group is a tracked alert");
                 alert.phase =
                     AlertPhase::Reported { group: Arc::clone(&group), reported_at: now, cleared_at: None };
             }
@@ -347,7 +348,8 @@ impl AlertManager {
         let mut notifications = Vec::new();
         for (group, (_, members)) in groups {
             for key in &members {
-                let alert = self.alerts.get_mut(key).expect("group members are tracked alerts");
+                let alert =
+                    self.alerts.get_mut(key).expect("every member of an alert group is a tracked alert");
                 if let AlertPhase::Reported { reported_at, .. } = &mut alert.phase {
                     *reported_at = now;
                 }

@@ -41,7 +41,7 @@ pub(super) fn overload_conditions(
                 labels: vec![(AlertLabel::Cluster, Arc::clone(key))],
             },
             summary: sanitize_line(&format!(
-                "cluster {key} is overloaded: {:.0}% of capacity, based on the load that its nodes report",
+                "cluster {key} is overloaded: its nodes report a load of {:.0}% of capacity",
                 100.0 * utilization
             )),
             since: unix_time,

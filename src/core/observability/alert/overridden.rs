@@ -85,7 +85,7 @@ fn format_summary(snapshot: &Snapshot, key: &AlertKey, services: &BTreeSet<Servi
     };
     let effect = match verdict {
         "down" => "health checks are ignored",
-        "drain" => "drained nodes keep serving because no others are available",
+        "drain" => "the drained nodes stay in rotation because no other nodes are available",
         _ => "failed nodes stay in rotation",
     };
     let service = first.trim_end_matches('.');

@@ -18,7 +18,8 @@ pub struct RunbookLink(pub Arc<MessageTemplate>);
 impl Default for RunbookLink {
     fn default() -> RunbookLink {
         RunbookLink(Arc::new(
-            MessageTemplate::parse(DEFAULT_RUNBOOK_PATH, &[]).expect("the default path has no placeholders"),
+            MessageTemplate::parse(DEFAULT_RUNBOOK_PATH, &[])
+                .expect("the default runbook path has no placeholders"),
         ))
     }
 }

@@ -47,8 +47,10 @@ pub fn old_tls_conditions(
         }
     }
     let to_condition = move |(address, zones): (IpAddr, Vec<(&Name, Instant)>)| {
-        let description =
-            format!("transfers {} over TLS, but does not use both TLS 1.3 and ALPN `dot`", zones[0].0);
+        let description = format!(
+            "transfers {} over a TLS connection that does not meet RFC 9103 (TLS 1.3 with ALPN `dot`)",
+            zones[0].0
+        );
         let since = zones.iter().map(|(_, since)| *since).min().unwrap_or(now);
         let since = unix_time.saturating_sub(now.saturating_duration_since(since));
         secondary_condition(AlertKind::SecondaryOldTls, &address, &description, zones.len() - 1, since)
@@ -69,8 +71,8 @@ fn secondary_condition(
         address.to_string(),
         match other_zones {
             0 => String::new(),
-            1 => " (and 1 other zone)".into(),
-            other_zones => format!(" (and {other_zones} other zones)"),
+            1 => "; 1 other zone is also affected".into(),
+            other_zones => format!("; {other_zones} other zones are also affected"),
         },
     );
     AlertCondition {

@@ -104,9 +104,9 @@ impl SegmentMismatches {
                  both; {fix}"
             )
         });
-        self.warnings
-            .entry(target.clone())
-            .or_insert_with(|| format!("HLS segments differ from those of {peer}; for {services}, {fix}"));
+        self.warnings.entry(target.clone()).or_insert_with(|| {
+            format!("this node and {peer} list different HLS segments; for {services}, {fix}")
+        });
     }
 }
 

@@ -27,8 +27,8 @@ impl SlowPathMonitor {
         }
         self.overload =
             self.overload.filter(|(_, last)| now.saturating_duration_since(*last) < RECOVERY_PERIOD);
-        let summary = "this nameserver is overloaded with queries that need a new DNSSEC signature or a \
-                       `_why` explanation; some queries go unanswered, and signatures are renewed late";
+        let summary = "this nameserver is overloaded with queries that require DNSSEC signing or a `_why` \
+                       explanation; some queries are being dropped, and signature renewal is delayed";
         self.overload
             .map(|(since, _)| AlertCondition::server_wide(AlertKind::QuestionsRefused, summary.into(), since))
     }

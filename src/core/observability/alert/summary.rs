@@ -357,7 +357,7 @@ impl SummaryContext<'_> {
         let targets = index.into_iter().flat_map(|index| &self.snapshot.pools[index].targets);
         let causes: BTreeSet<String> =
             targets.filter_map(|state| Some(state.local_verdict.current_cause()?.to_string())).collect();
-        let others = if causes.len() > 1 { ", and other errors" } else { "" };
+        let others = if causes.len() > 1 { ", among other errors" } else { "" };
         let cause = causes.first().map_or_else(String::new, |first| format!(" ({first}{others})"));
         Some(format!("Cluster {key} is down: 0/{} nodes healthy{cause}", nodes.len()))
     }

@@ -93,9 +93,9 @@ impl ViewerImpact {
     pub fn description(self) -> &'static str {
         match self {
             ViewerImpact::Unaffected => "are not affected",
-            ViewerImpact::CertificateExpiring => "cannot connect once the certificate has expired",
+            ViewerImpact::CertificateExpiring => "will be unable to connect when the certificate expires",
             ViewerImpact::InconsistentAnswers => "get different answers from different nameservers",
-            ViewerImpact::SlowFailover => "would fail over more slowly",
+            ViewerImpact::SlowFailover => "would fail over more slowly during an outage",
             ViewerImpact::MaybeRerouted => "may be routed to a more distant cluster",
             ViewerImpact::Rerouted => "are rerouted",
             ViewerImpact::Flapping => "are flapping between clusters",

@@ -231,14 +231,14 @@ impl ExpectationEvaluator<'_> {
             (1, _) => format!("expected {expected}, but {client} gets {actual}"),
             (_, 1.0) => {
                 format!(
-                    "expected all matching clients to get {expected}, but {} do; for example, {client} gets \
-                     {actual}",
+                    "expected all matching clients to get {expected}, but the actual share is {}; for \
+                     example, {client} gets {actual}",
                     FlooredPercent(share)
                 )
             }
             (_, min_share) => format!(
-                "expected at least {} of matching clients to get {expected}, but {} do; for example, \
-                 {client} gets {actual}",
+                "expected at least {} of matching clients to get {expected}, but the actual share is {}; \
+                 for example, {client} gets {actual}",
                 FlooredPercent(min_share),
                 FlooredPercent(share)
             ),

@@ -307,13 +307,16 @@ fn describe_scope(
         (_, None) => "no client subnet in the query".into(),
         (AddressSource::Resolver, Some(_)) => "the client subnet was not used".into(),
         (AddressSource::Unroutable(_), _) => {
-            format!("this /{scope} is special-purpose address space and contains no configured prefix")
+            format!("this /{scope} is a special-purpose address range that contains no configured networks")
         }
         (AddressSource::Subnet { scope_offset: before, .. }, _) if placement.prefix_len + before == scope => {
             format!("all clients in this /{scope} have the same cluster ranking")
         }
         (AddressSource::Subnet { .. }, _) => {
-            format!("the routing prefix is a /{}; slots are assigned per /{scope}", placement.prefix_len)
+            format!(
+                "the routing prefix is a /{}, and a slot is assigned to each /{scope}",
+                placement.prefix_len
+            )
         }
     }
 }

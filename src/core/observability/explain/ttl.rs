@@ -35,7 +35,7 @@ pub(super) fn explain_ttl(
         Err(NoClusterReason::AllDown) => return without_reduction(0, "no records to cache"),
         Err(NoClusterReason::FamilyDown) => {
             let secs = snapshot.plan.family_down_ttl_secs(route);
-            return without_reduction(secs, "kept short so that clients detect a recovery quickly");
+            return without_reduction(secs, "a short TTL lets clients detect a recovery quickly");
         }
     };
     let pools = snapshot.pools_for_client(route, mapping);

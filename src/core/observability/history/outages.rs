@@ -109,9 +109,9 @@ impl OutageTracker {
         }
         self.detection_bounds = snapshot.plan.detection_deadlines();
         let removed = old.into_iter().filter_map(|tracker| tracker.outage).map(|mut outage| {
-            outage.notes.push(
-                "ended by a configuration reload that removed the node or changed its health check".into(),
-            );
+            outage
+                .notes
+                .push("the outage ended when a reload removed the node or changed its health check".into());
             TargetOutage { up_ms: Some(time.unix_ms), ..outage }
         });
         removed.collect()
@@ -261,12 +261,12 @@ impl TargetObservation<'_> {
             (false, true) => " because no healthy cluster was available to its clients (fail open)",
             _ if self.override_kind() == Some(OverrideKind::Up) => " because an override forced it up",
             _ if self.state.effective_verdict == Verdict::Down => {
-                " because other health checks determined its status"
+                " because other health checks determined the node's status"
             }
             _ if self.snapshot.isolated_since.is_some() => {
                 " while the nameserver was possibly isolated from the network"
             }
-            _ => " while the nameservers disagreed about its health",
+            _ => " while the nameservers disagreed about the node's health",
         })
     }
 }

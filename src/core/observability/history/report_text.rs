@@ -81,11 +81,10 @@ fn summarize_findings(report: &IncidentReport) -> Vec<String> {
         report.failures.iter().filter_map(|failure| failure.removal_s).max_by(f64::total_cmp)
     {
         let deadline_note = match count_nodes(|failure| failure.late) {
-            0 => "No removal took longer than the configured detection target".into(),
-            count => format!(
-                "For {}, removal took longer than the configured detection target",
-                pluralize(count, "node")
-            ),
+            0 => "No removal took longer than the configured time limit".into(),
+            count => {
+                format!("Removal of {} took longer than the configured time limit", pluralize(count, "node"))
+            }
         };
         findings.push(format!(
             "The slowest removal from rotation took {slowest:.1} s, measured from the first failed probe. \
@@ -117,7 +116,7 @@ fn summarize_findings(report: &IncidentReport) -> Vec<String> {
     findings.extend(describe_shifts(|key| key.gets == "answered", "were rerouted to other clusters"));
     findings.extend(describe_shifts(
         |key| key.idle.is_some(),
-        "were routed away from a closer operational cluster",
+        "were routed away from a closer cluster that was operational",
     ));
     findings.extend(report.moves.is_empty().then(|| "No clients were rerouted.".into()));
     let count =
@@ -260,8 +259,8 @@ impl ReportSectionBuilder<'_> {
             rows.collect(),
             "No clients were rerouted.",
         );
-        let note = "Client percentages are shares of the IP address space of all the service's clients. \
-                    Clients pick up a new DNS answer within one TTL.";
+        let note = "Percentages are based on the IP address space of the service's clients. Clients receive a \
+                    new DNS answer within one TTL.";
         section.remarks.extend((!groups.is_empty()).then(|| note.into()));
         section
     }
@@ -304,7 +303,8 @@ impl ReportSectionBuilder<'_> {
                 .collect(),
         );
         let types = format_name_list(shifts().map(|shift| shift.key.rtype.clone()).collect());
-        let others = if shifts().any(|shift| shift.key.other_services > 0) { " and others" } else { "" };
+        let others =
+            if shifts().any(|shift| shift.key.other_services > 0) { " and other services" } else { "" };
         let to = match (&first.key.to, &*first.key.gets) {
             (Some(to), "answered") => to.clone(),
             (Some(to), _) => format!("unhealthy nodes in {to}"),

@@ -160,7 +160,7 @@ impl<'l> ServerTimeline<'l> {
                 self.record_gap(
                     since_ms,
                     entry.ms,
-                    format!("history entries could not be written to disk ({count} dropped)"),
+                    format!("the server could not write its history to disk (entries dropped: {count})"),
                 );
             }
             _ if entry.ms.saturating_add(CLOCK_STEP_BACK_MS) < last.ms => {
@@ -264,6 +264,6 @@ impl<'l> ServerTimeline<'l> {
 fn shutdown_reason(last: &HistoryEntry) -> &'static str {
     match last.event {
         HistoryEvent::Stop => "the server was stopped",
-        _ => "the server exited unexpectedly (killed, crashed or lost power)",
+        _ => "the server exited unexpectedly (it was killed, crashed or lost power)",
     }
 }

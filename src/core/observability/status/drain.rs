@@ -45,7 +45,11 @@ impl DrainProgress {
         } else if !self.pending_servers.is_empty() {
             format!("waiting for the override to reach {}", format_names(&self.pending_servers))
         } else if self.caches_expire_in_s > 0 {
-            let event = if self.content_steering { "steered players leave" } else { "caches expire" };
+            let event = if self.content_steering {
+                "players that use content steering will leave"
+            } else {
+                "caches expire"
+            };
             let remaining = format_seconds(self.caches_expire_in_s);
             format!("{event} within {remaining}, by {}", humanize_rfc3339(&self.caches_expire))
         } else {
@@ -53,9 +57,12 @@ impl DrainProgress {
         });
         parts.extend(self.clients.map(format_client_count));
         if !self.uncounted.is_empty() {
-            parts.push(format!("cannot read the client count of {}", format_names(&self.uncounted)));
+            parts.push(format!(
+                "cannot read the number of clients connected to {}",
+                format_names(&self.uncounted)
+            ));
         } else if !self.safe_to_stop && self.caches_expire_in_s == 0 && self.clients == Some(0) {
-            parts.push("confirming the count".to_owned());
+            parts.push("confirming that no clients remain".to_owned());
         }
         parts.join("; ")
     }
@@ -111,7 +118,7 @@ mod tests {
         );
         assert_eq!(
             describe(DrainProgress { uncounted: vec!["sin/sin-1".into()], ..DrainProgress::default() }),
-            "caches have expired; cannot read the client count of sin/sin-1"
+            "caches have expired; cannot read the number of clients connected to sin/sin-1"
         );
         assert_eq!(
             describe(DrainProgress { clients: Some(0), safe_to_stop: true, ..DrainProgress::default() }),

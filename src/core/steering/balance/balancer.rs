@@ -224,8 +224,9 @@ impl LoadBalancer {
         changed_lists.sort_unstable();
         changed_lists.dedup();
         for list in changed_lists {
-            let placement =
-                self.placements[list].as_ref().expect("a placement was created for every changed list");
+            let placement = self.placements[list]
+                .as_ref()
+                .expect("the balancer has a slot placement for every changed cluster ranking");
             self.table.set_start_ranks(list, &placement.ranks);
         }
         let quiet_time = self.config.hold_time.max(self.config.follow_time);

@@ -61,7 +61,7 @@ impl Country {
 
     /// Returns the uppercase code.
     pub fn code(&self) -> &str {
-        std::str::from_utf8(&self.0).expect("two ASCII letters")
+        std::str::from_utf8(&self.0).expect("a country code consists of two ASCII letters")
     }
 
     /// Returns the two ASCII bytes of the code.

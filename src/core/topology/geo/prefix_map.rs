@@ -54,7 +54,7 @@ impl RootEntry {
     /// bit 7. Panics if `index` exceeds 31 bits.
     fn from_node_index(index: usize) -> RootEntry {
         let index = u32::try_from(index).ok().filter(|index| index >> 31 == 0);
-        let index = index.expect("the map has fewer than 2^31 nodes (86 GB)");
+        let index = index.expect("the prefix map has fewer than 2^31 nodes");
         RootEntry(index >> 7 << 8 | 0x80 | index & 0x7f)
     }
 
@@ -199,12 +199,15 @@ impl PrefixMap {
         let mut builder = PrefixMapBuilder::new();
         let mut open: Option<(u64, u32)> = None;
         for (start, value) in runs {
-            assert!(value < VALUES_MAX, "value {value} is out of range");
-            assert!(start << max_prefix_len == 0, "a run is not aligned to the maximum prefix length");
+            assert!(value < VALUES_MAX, "prefix map value {value} is out of range");
+            assert!(
+                start << max_prefix_len == 0,
+                "an address range in the prefix map is not aligned to the maximum prefix length"
+            );
             match open {
                 Some((_, previous)) if previous == value => continue,
                 Some((from, previous)) => builder.add_run(from, start - 1, previous),
-                None => assert_eq!(start, 0, "the first run must start at 0"),
+                None => assert_eq!(start, 0, "the first address range in the prefix map must start at 0"),
             }
             open = Some((start, value));
         }
@@ -403,7 +406,11 @@ impl PrefixMapBuilder {
         while self.open.len() < usize::from(depth) {
             self.open.push(self.spare.pop().unwrap_or_default());
         }
-        debug_assert_eq!(self.open.len(), usize::from(depth), "prefix {key:#x} is out of order");
+        debug_assert_eq!(
+            self.open.len(),
+            usize::from(depth),
+            "prefix {key:#x} was added to the prefix map out of order"
+        );
         let count = 1 << (ROOT_BITS + NODE_BITS * depth - prefix_len);
         match self.open.last_mut() {
             Some(partial) => partial.fill_networks(RunEntry::Value(value), count),
@@ -418,7 +425,7 @@ impl PrefixMapBuilder {
     /// node or of the root table.
     fn close_node(&mut self, mut full: PartialNode) {
         let to_index =
-            |len: usize| u32::try_from(len).expect("the map has fewer than 2^32 entries and nodes");
+            |len: usize| u32::try_from(len).expect("the prefix map has fewer than 2^32 entries and nodes");
         let (first_run, first_child) = (to_index(self.runs.len()), to_index(self.nodes.len()));
         let mut sum = 0;
         let runs_before = full.run_starts.map(|word| {
@@ -448,7 +455,7 @@ impl PrefixMapBuilder {
     fn finish(self) -> PrefixMap {
         assert!(
             self.open.is_empty() && self.root.len() == 1 << ROOT_BITS,
-            "the runs must cover the entire address space"
+            "the ranges in the prefix map must cover the entire address space"
         );
         let entries = RunTable::new(&self.runs);
         PrefixMap {

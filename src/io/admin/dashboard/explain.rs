@@ -88,7 +88,7 @@ fn describe_reason(reason: &str) -> &'static str {
     match reason {
         "first" => "this is the client’s top-ranked cluster",
         "load" => "load balancing assigns the client’s slot to this cluster to prevent overload",
-        "next" => "this is the next healthy cluster in the ranking that accepts the client’s slot",
+        "next" => "this is the next cluster in the ranking that is healthy and accepts the client’s slot",
         "closed" => {
             "no healthy cluster accepts the client’s slot, so the best-ranked healthy cluster is used"
         }
@@ -96,12 +96,12 @@ fn describe_reason(reason: &str) -> &'static str {
             "all remaining clusters are drained or have too few healthy nodes, so the best-ranked cluster \
              with a healthy node is used"
         }
-        "unknown" => "no cluster is known to be up, and this one has not been probed yet",
+        "unknown" => "no cluster is known to be up, so a cluster that has not been probed yet is used",
         "serve-all" => {
-            "all clusters are down, so the nodes of the best-ranked one are returned anyway (fail open)"
+            "all clusters are down, so the nodes of the top-ranked cluster are returned (fail open)"
         }
         "fallback" => "all clusters are down, so the service’s fallback is used",
-        "nodata" => "this address family is down, so clients are directed to the other family",
+        "nodata" => "all nodes are down for this address family, so clients must use the other family",
         _ => "all clusters are down",
     }
 }
@@ -121,7 +121,7 @@ fn render_details(explanation: &Value) -> Markup {
             @if let Some(basis) = field("basis") { dt { "Cost basis" } dd { (basis) } }
             dt { "Slot" } dd {
                 (explanation["slot"])
-                @if let Some(rank) = explanation["begins"].as_u64().filter(|rank| *rank > 0) { " (load balancing starts this slot at rank " (rank + 1) ")" }
+                @if let Some(rank) = explanation["begins"].as_u64().filter(|rank| *rank > 0) { " (because of load balancing, cluster selection starts at rank " (rank + 1) ")" }
             }
             dt { "ECS scope" } dd { "/" (explanation["scope"]) ": " (json_str(&explanation["scope_why"])) }
             dt { "TTL" } dd { (explanation["ttl_s"]) " s: " (json_str(&explanation["ttl_why"])) }

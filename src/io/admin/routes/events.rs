@@ -68,7 +68,8 @@ async fn get_events(
     }
     let permit = subscriber_permits.try_acquire_owned().map_err(|_| {
         let message = format!(
-            "too many event streams (limit {MAX_SUBSCRIBERS}): retry later, or request `application/json`"
+            "too many open event streams (limit: {MAX_SUBSCRIBERS}); retry later, or poll with \
+             `Accept: application/json`"
         );
         ApiError::new(StatusCode::SERVICE_UNAVAILABLE, message)
     })?;

@@ -63,7 +63,7 @@ pub fn drop_in_all_threads<const DROPPED: u64>() -> io::Result<()> {
         }
         if start.elapsed() > SIGNAL_TIMEOUT {
             let threads = format_count(holders.len(), "thread");
-            return Err(io::Error::other(format!("timed out waiting for {threads}")));
+            return Err(io::Error::other(format!("timed out waiting for {threads} to drop capabilities")));
         }
         for thread in holders {
             // SAFETY: the signal has a handler and reaches only this process. The call fails for a thread

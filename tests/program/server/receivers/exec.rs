@@ -42,7 +42,7 @@ fn the_exit_status_determines_delivery_and_errors_redact_secrets() {
         "leaving: delivered the test alert and the resolved notification",
         "loud: delivered the test alert and the resolved notification",
         &lines[5],
-        "slow: failed to deliver the test alert: timed out after 1s and was killed",
+        "slow: failed to deliver the test alert: command timed out after 1s and was killed",
     ];
     assert_eq!((&lines, succeeded), (&expected.map(String::from).to_vec(), false));
 }

@@ -157,8 +157,8 @@ impl<'s> TrafficManagers<'s> {
             );
             diagnostics.push(value.warning(
                 message,
-                "rename the service to the name that clients query; use `--zone` to put it in one of your \
-                 zones",
+                "rename the service to the name that clients query, and use `--zone` to add \
+         it to one of your zones",
             ));
             self.try_add_service(
                 zones.get_or_create(&origin, &value.span),
@@ -244,8 +244,8 @@ impl<'s> TrafficManagers<'s> {
                     });
                     if !routing.is_client_independent() {
                         diagnostics.push(endpoint.warning(
-                            "cannot convert the endpoint's nested profile because it also uses \
-                             client-dependent routing",
+                            "cannot convert the endpoint's nested profile, because both the nested \
+         profile and its parent route by client location or network",
                             "the endpoint is not imported; add rules for it manually",
                         ));
                     }

@@ -33,11 +33,11 @@ pub(super) fn import_resource(
     let RecordInZone { resource, owner, zone } = record;
     let value = &resource.value;
     if value.is_enabled("proxied") {
-        let message = format!("`{owner}` is proxied by Cloudflare (`proxied`), which is not supported");
+        let message = format!("`{owner}` is proxied by Cloudflare, but steerdns does not proxy traffic");
         diagnostics.push(value.warning(
             message,
-            "clients receive the origin addresses instead, so the origins become public and must handle \
-             all traffic",
+            "clients will connect directly to the origin servers, which exposes their \
+         addresses and sends them all traffic",
         ));
     }
     if resource.resource_type == BALANCER_TYPES[0] {

@@ -112,8 +112,8 @@ fn describe_rtt_change(sides: [(&DiffSide<'_>, &RoutingMap); 2]) -> Option<Strin
     let file = new.1.rtt_date.as_ref().map(|table| format!(" in {}", table.file));
     (rows(old) != rows(new)).then(|| match count {
         0 => "measured RTTs are no longer used".into(),
-        1 => format!("the RTT table changed (now 1 row{})", file.unwrap_or_default()),
-        _ => format!("the RTT table changed (now {count} rows{})", file.unwrap_or_default()),
+        1 => format!("the RTT table changed and now has 1 row{}", file.unwrap_or_default()),
+        _ => format!("the RTT table changed and now has {count} rows{}", file.unwrap_or_default()),
     })
 }
 

@@ -216,7 +216,8 @@ fn describe_spread(SpreadChange { before, after }: SpreadChange) -> String {
     let value =
         if before == after { format!("is {after}") } else { format!("changes from {before} to {after}") };
     format!(
-        "`spread_answers` {value}; resolvers shuffle records, so clients may use any cluster in an answer"
+        "`spread_answers` {value}; resolvers shuffle records, so a client may use any cluster that its \
+         answer lists"
     )
 }
 
