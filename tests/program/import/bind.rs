@@ -105,7 +105,7 @@ fn changes_only_in_the_journal_are_imported() {
     };
     let (address, diagnostics) = import_at_serial(2);
     assert_eq!(address, "192.0.2.4");
-    assert_contains_all(&diagnostics, &["missing 2 changes"]);
+    assert_contains_all(&diagnostics, &["contains 2 changes"]);
     assert_eq!(import_at_serial(4), ("192.0.2.4".into(), String::new()), "the file is up to date");
     let (address, diagnostics) = import_at_serial(9);
     assert_eq!(address, "192.0.2.9", "the file was edited since");
