@@ -90,6 +90,10 @@ fn starting_player_keeps_its_own_pathway_until_the_second_manifest() {
     }
     let from_cluster = fetch(&format!("?base=fra&edns_client_subnet={SINGAPORE}&_HLS_pathway=fra"), direct);
     assert_eq!(pathway_priority(&from_cluster), ["sin", "fra"]);
+    // This pathway ends in a cluster's key, but it is not one of its nodes.
+    let dotted = format!("?base=cdn.fra&edns_client_subnet={SINGAPORE}&_HLS_pathway=cdn.fra");
+    assert_eq!(pathway_priority(&fetch(&dotted, direct)), ["cdn.fra", "sin", "fra"]);
+    assert_eq!(pathway_priority(&fetch(&format!("{dotted}&due=1"), direct)), ["sin", "fra", "cdn.fra"]);
 }
 
 #[test]

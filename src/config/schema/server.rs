@@ -336,7 +336,7 @@ static HTTPS: TableSchema = TableSchema::new(&[
         Duration("1s", "1d"),
         "20s",
         "Maximum TTL of Content Steering manifests. If a service has a lower `ttl`, that value is used \
-         instead. The first manifest that an HLS player receives always has a TTL of at least 10 seconds.",
+         instead. A manifest that keeps a new player on its own pathway lasts at least 10 seconds.",
     ),
     optional_key(
         "drain",

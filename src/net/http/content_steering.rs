@@ -178,19 +178,26 @@ fn parse_player_report<'a>(
     let is_playing = is_reload || reported.iter().any(|(key, _)| *key != base);
     // Behind a proxy, DASH players get no `RELOAD-URI`, so any of their requests may be a later one.
     let is_first_request = !is_playing && (request.url.is_some() || request.param("_HLS_pathway").is_some());
-    let is_starting_on_base =
-        is_first_request && !reported.is_empty() && Pathway::parse(inventory, base).is_none();
+    let is_known_base = is_known_pathway(inventory, base);
+    let is_starting_on_base = is_first_request && !reported.is_empty() && !is_known_base;
     // In its first request, a player only reports where it would start, and has not measured anything.
     if !is_reload && request.url.is_some() {
         reported.clear();
     }
     let used: Vec<_> = reported
         .into_iter()
+        .filter(|(key, _)| is_known_base || *key != base)
         .filter_map(|(key, throughput)| Some((Pathway::parse(inventory, key)?, throughput)))
         .collect();
     let last_request = parse_time_param(request, "asked").unwrap_or_default().max(assumed_last_request);
     let current = used.last().filter(|_| is_playing).map(|(pathway, _)| (*pathway, last_request));
     PlayerReport { base, used, current, is_starting_on_base }
+}
+
+/// Returns whether `id` is exactly the ID of a cluster or node. A playlist's own pathway, such as `cdn.fra`,
+/// may only look like that of a removed node.
+fn is_known_pathway(inventory: &Inventory, id: &str) -> bool {
+    Pathway::parse(inventory, id).is_some_and(|pathway| pathway.id(inventory) == id)
 }
 
 /// Parses the query parameter `key` as a Unix time in seconds, as set by `RELOAD-URI`.
@@ -248,9 +255,7 @@ fn build_priority_and_clones(
         }
     }
     // With a single entry, hls.js would not fail over by itself when segments fail.
-    if priority.iter().all(|id| id != base)
-        && (Pathway::parse(inventory, base).is_none() || priority.len() <= 1)
-    {
+    if priority.iter().all(|id| id != base) && (!is_known_pathway(inventory, base) || priority.len() <= 1) {
         priority.push(base.to_owned());
     }
     (priority, clones)

@@ -18,7 +18,7 @@ mod finish;
 pub mod log_line;
 mod meta_query;
 pub mod metrics;
-pub(crate) mod multi_cluster;
+mod multi_cluster;
 mod outage;
 pub mod prefetch;
 pub mod query_tap;

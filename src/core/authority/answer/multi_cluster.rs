@@ -1,24 +1,16 @@
 //! Answers with addresses from several clusters (`spread_answers`), or with those of a name generated for one
 //! cluster.
 
-use std::sync::Arc;
-
 use super::body::{AnswerCursor, RecordHeader, RecordWriter, ResponseBody};
 use super::context::QueryContext;
 use super::outage::answer_outage;
 use super::steered::{extended_error_for, write_address_records};
 use super::worker::SteeringDecision;
 use crate::authority::plan::services::MultiClusterAnswer;
-use crate::authority::plan::{ClientMapping, ServiceRoute};
-use crate::authority::snapshot::{ClusterPools, Snapshot};
 use crate::dns::wire::query::rcode;
 use crate::dns::wire::response::ResponseHeader;
 use crate::dns::zone::record::rtype;
-use crate::steering::choose::{ChoiceReason, ClusterChoice};
 use crate::topology::cluster::IpFamily;
-
-/// Maximum number of clusters in a response, which is the upper limit of `spread_answers`.
-const CLUSTERS_MAX: usize = 8;
 
 /// Writes an A or AAAA answer that may span several clusters (`spread_answers`): the addresses of the chosen
 /// cluster, then one address from each of the client's next preferred clusters that accept it.
@@ -48,7 +40,7 @@ pub(super) fn answer_multi_cluster(
             };
         }
     };
-    let (chosen, count) = choose_spread_clusters(snapshot, pools, route, &mapping, choice);
+    let (chosen, count) = snapshot.choose_spread_clusters(pools, route, &mapping, choice);
     let client_key = (mapping.slot, client.source, rotation);
     let address_sets =
         || chosen[..count].iter().map(|choice| snapshot.addresses_in_pools(pools, route, choice, client_key));
@@ -99,30 +91,4 @@ pub(super) fn answer_multi_cluster(
         zone: route.zone,
         error,
     }
-}
-
-/// Returns the clusters of an answer and their number: `choice`, then as many of the client's next preferred
-/// clusters as the service's `spread_answers` allows, if they accept the client.
-#[inline(always)]
-pub(crate) fn choose_spread_clusters(
-    snapshot: &Snapshot,
-    pools: &[Arc<ClusterPools>],
-    route: &ServiceRoute,
-    mapping: &ClientMapping<'_>,
-    choice: ClusterChoice,
-) -> ([ClusterChoice; CLUSTERS_MAX], usize) {
-    let plan = &*snapshot.plan;
-    let (mut chosen, mut count) = ([choice; CLUSTERS_MAX], 1);
-    let max_clusters = usize::from(plan.services[route.service.0 as usize].spread_answers).min(CLUSTERS_MAX);
-    // When all nodes are down, one cluster is as good as several.
-    if max_clusters > 1 && choice.reason != ChoiceReason::ServeAll {
-        for &cluster in snapshot.current_ranking(route, mapping).0 {
-            let is_new = chosen[..count].iter().all(|choice| choice.cluster != cluster);
-            if count < max_clusters && is_new && snapshot.accepts_client(pools, route, mapping, cluster) {
-                chosen[count] = ClusterChoice { cluster, reason: ChoiceReason::Next };
-                count += 1;
-            }
-        }
-    }
-    (chosen, count)
 }

@@ -1,12 +1,46 @@
-//! Determines which clusters share an answer of a service with `spread_answers`, for analysis and alerts.
+//! Determines which clusters share an answer of a service with `spread_answers`.
 
-use super::Snapshot;
+use std::sync::Arc;
+
+use super::{ClusterPools, Snapshot};
 use crate::authority::plan::{ClientMapping, ServiceRoute};
 use crate::steering::choose::{ChoiceReason, ClusterChoice};
 use crate::steering::client_classes::RankedList;
 use crate::topology::cluster::ClusterId;
 
+/// Maximum number of clusters in a response, which is the upper limit of `spread_answers`.
+const SPREAD_CLUSTERS_MAX: usize = 8;
+
 impl Snapshot {
+    /// Returns the clusters of an answer and their number: `choice`, then as many of the client's next
+    /// preferred clusters as the service's `spread_answers` allows, if they accept the client.
+    #[inline(always)]
+    pub(crate) fn choose_spread_clusters(
+        &self,
+        pools: &[Arc<ClusterPools>],
+        route: &ServiceRoute,
+        mapping: &ClientMapping<'_>,
+        choice: ClusterChoice,
+    ) -> ([ClusterChoice; SPREAD_CLUSTERS_MAX], usize) {
+        let (mut chosen, mut count) = ([choice; SPREAD_CLUSTERS_MAX], 1);
+        let spread_answers = self.plan.services[route.service.0 as usize].spread_answers;
+        let max_clusters = usize::from(spread_answers).min(SPREAD_CLUSTERS_MAX);
+        // When all nodes are down, one cluster is as good as several.
+        if max_clusters > 1 && choice.reason != ChoiceReason::ServeAll {
+            for &cluster in self.current_ranking(route, mapping).0 {
+                let is_new = chosen[..count].iter().all(|choice| choice.cluster != cluster);
+                if is_new && self.accepts_client(pools, route, mapping, cluster) {
+                    chosen[count] = ClusterChoice { cluster, reason: ChoiceReason::Next };
+                    count += 1;
+                    if count == max_clusters {
+                        break;
+                    }
+                }
+            }
+        }
+        (chosen, count)
+    }
+
     /// Returns the clusters in the answer for the first slot of a ranked list, the chosen cluster first.
     /// There are several only with `spread_answers`, and none if the clients get no address.
     pub(crate) fn clusters_in_answer(
@@ -16,18 +50,14 @@ impl Snapshot {
     ) -> Vec<ClusterId> {
         let mapping = ClientMapping { list, list_index, slot: 0, scope_len: 0, prefix_len: 0 };
         let pools = self.pools_for_client(route, &mapping);
-        let Ok(ClusterChoice { cluster: first, reason }) =
-            self.choose_cluster_in_pools(pools, route, &mapping)
-        else {
+        let Ok(choice) = self.choose_cluster_in_pools(pools, route, &mapping) else {
             return Vec::new();
         };
-        // An external target answers for itself, and failing open uses a single cluster.
-        if reason == ChoiceReason::ServeAll || self.plan.inventory.cluster(first).target.is_some() {
-            return vec![first];
+        // A CNAME to an external target points to one cluster.
+        if self.plan.inventory.cluster(choice.cluster).target.is_some() {
+            return vec![choice.cluster];
         }
-        let ranking = self.current_ranking(route, &mapping).0.iter().copied();
-        let others = ranking.filter(|id| *id != first && self.accepts_client(pools, route, &mapping, *id));
-        let max_clusters = self.plan.services[route.service.0 as usize].spread_answers;
-        std::iter::once(first).chain(others).take(max_clusters.into()).collect()
+        let (chosen, count) = self.choose_spread_clusters(pools, route, &mapping, choice);
+        chosen[..count].iter().map(|choice| choice.cluster).collect()
     }
 }

@@ -2,7 +2,6 @@
 
 use std::time::Instant;
 
-use crate::authority::answer::multi_cluster::choose_spread_clusters;
 use crate::authority::plan::ClientMapping;
 use crate::authority::snapshot::view::ServiceView;
 use crate::health::overrides::forecast::OverrideTransition;
@@ -39,7 +38,7 @@ pub(super) fn explain_ttl(
         }
     };
     let pools = snapshot.pools_for_client(route, mapping);
-    let (choices, count) = choose_spread_clusters(snapshot, pools, route, mapping, choice);
+    let (choices, count) = snapshot.choose_spread_clusters(pools, route, mapping, choice);
     // A CNAME points to one cluster, even with `spread_answers`.
     let count = if view.cname_target(pools, &choice, mapping.slot).is_some() { 1 } else { count };
     let ttls = choices[..count].iter().map(|choice| {
