@@ -8,6 +8,8 @@ use serde_json::{Value, json};
 use crate::support::config_dir::ConfigDir;
 use crate::support::sim_server::{MemoryFiles, SimServer};
 use steerdns_config::diagnostic::Severity;
+use steerdns_core::authority::publisher::PublisherEvent;
+use steerdns_core::health::quorum::Quorum;
 use steerdns_core::health::verdict::{DRILL_LAYER, FailureCause, ProbeResult, Verdict};
 use steerdns_core::observability::eviction::claim::{EvictionClaims, FleetEvictions, PeerEvictions};
 use steerdns_core::observability::eviction::hook::{EvictionCause, EvictionHook};
@@ -86,8 +88,12 @@ fn transient_error() -> Option<EvictionError> {
 impl EvictionSim {
     /// Starts `count` nameservers with all nodes up. `settings` is appended to the hook.
     fn start(count: u64, settings: &str, services: &str) -> EvictionSim {
-        let files = config_files(&format!("{HOOK}{settings}"), services);
-        let mut sim = SimServer::start(&files).unwrap();
+        EvictionSim::from_files(count, &config_files(&format!("{HOOK}{settings}"), services))
+    }
+
+    /// Starts `count` nameservers from a complete configuration, with all nodes up.
+    fn from_files(count: u64, files: &MemoryFiles) -> EvictionSim {
+        let mut sim = SimServer::start(files).unwrap();
         sim.bring_all_up();
         let new_server = |index: u64| EvictingServer {
             manager: EvictionManager::new(EvictionClaims::new(), index * 1000),
@@ -298,6 +304,42 @@ fn drained_node_that_served_as_a_last_resort_is_evicted_again() {
     assert_eq!(fleet.run_for(10), [""; 0]);
     fleet.apply_override("clear", "sin");
     assert_eq!(fleet.run_for(10), ["6s ns1 fra-1"]);
+}
+
+#[test]
+fn local_override_in_a_fleet_evicts_nobody() {
+    let mut fleet = EvictionSim::start(1, "", PLAY);
+    let quorum = Quorum { name: "ns1".into(), ..Quorum::default() };
+    fleet.sim.handle_event(PublisherEvent::QuorumChanged(Arc::new(quorum)));
+    // The overrides of the simulated server have no fleet stamp.
+    fleet.apply_override("drain", "sin/sin-1");
+    fleet.apply_override("hold-down", "sin/sin-2");
+    assert_eq!(fleet.run_for(30), [""; 0]);
+    fleet.freeze("sin/sin-1", None);
+    assert_eq!(fleet.run_for(30), ["6s ns1 sin-1"]);
+    assert_eq!(fleet.events[0].request.cause, EvictionCause::Down);
+}
+
+#[test]
+fn service_with_a_cdn_evicts_once_both_families_fail_and_its_cname_has_expired() {
+    let clusters = r#"
+[cluster.lhr]
+place = [51.51, -0.13]
+check = "edge"
+node = { lhr-1 = ["192.0.2.31", "2001:db8::31"], lhr-2 = ["192.0.2.32", "2001:db8::32"] }
+[cluster.cdn]
+target = "play.cdn.example.net"
+check = "edge"
+[policy.overflow]
+clusters = ["lhr", "cdn"]
+"#;
+    let mut files = config_files(HOOK, &PLAY.replace("everywhere", "overflow"));
+    files.append("zones/clusters.toml", clusters);
+    let mut fleet = EvictionSim::from_files(1, &files);
+    fleet.freeze("lhr/lhr-1/192.0.2.31", None);
+    assert_eq!(fleet.run_for(30), [""; 0]);
+    fleet.freeze("lhr/lhr-1/2001:db8::31", None);
+    assert_eq!(fleet.run_for(30), ["11s ns1 lhr-1"]);
 }
 
 #[test]

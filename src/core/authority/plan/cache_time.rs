@@ -7,19 +7,25 @@ use super::{Plan, RouteRole, ServiceRoute};
 use crate::dns::wire::qname::QueryName;
 use crate::topology::cluster::ClusterId;
 
+impl ServiceRoute {
+    /// Returns how long caches can return a node on this route after it has left rotation.
+    ///
+    /// The TTL of a service with external targets counts twice. Its cached CNAME leads to a name that cannot
+    /// point to a CDN, and so may return the node until that CNAME has expired.
+    pub(crate) fn cache_time(&self) -> Duration {
+        let ttl = Duration::from_secs(self.ttl_secs.into());
+        if self.role == RouteRole::Alias { 2 * ttl } else { ttl }
+    }
+}
+
 impl Plan {
     /// Returns how long caches can return a node of the cluster after it has left rotation: the longest TTL
     /// of the services that may choose the cluster, including dynamic and exposed names. Zero if there are
     /// none.
     ///
-    /// The TTL of a service with external targets counts twice. Its cached CNAME leads to a name that cannot
-    /// point to a CDN, and so may return the node until that CNAME has expired.
+    /// The TTL of a service with external targets counts twice.
     pub fn max_ttl_for_cluster(&self, id: ClusterId) -> Duration {
-        let cache_time = |route: &ServiceRoute| {
-            let ttl = Duration::from_secs(route.ttl_secs.into());
-            if route.role == RouteRole::Alias { 2 * ttl } else { ttl }
-        };
-        self.routes_to_cluster(id).map(cache_time).max().unwrap_or_default()
+        self.routes_to_cluster(id).map(ServiceRoute::cache_time).max().unwrap_or_default()
     }
 
     /// Returns whether Content Steering can send players to the cluster: the zone of one of its services has

@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::claim::EvictionKey;
 use super::hook::{EvictionCause, EvictionHook};
 use super::request::{EvictionRequest, MAX_LISTED_SERVICES};
-use crate::authority::plan::{ChoiceKey, Plan, ServiceRoute};
+use crate::authority::plan::{ChoiceKey, Plan, RouteRole, ServiceRoute};
 use crate::authority::snapshot::{ClusterPools, PoolSnapshot, Snapshot, TargetState};
 use crate::dns::wire::name::Name;
 use crate::health::check::leaf_checks;
@@ -17,12 +17,12 @@ use crate::health::quorum::VoteStatus;
 use crate::health::verdict::{DRILL_LAYER, Verdict};
 use crate::observability::alert::condition::sanitize_line;
 use crate::steering::choose::PoolStatus;
-use crate::topology::cluster::{Cluster, ClusterId, OverrideKind};
+use crate::topology::cluster::{Cluster, ClusterId, IpFamily, OverrideKind};
 
 /// The state of one node for one hook.
 #[derive(Clone, Debug)]
 pub(super) struct EvictionAssessment {
-    /// The longest TTL of the node's services that the hook selects.
+    /// The longest [cache time](ServiceRoute::cache_time) of the node's services that the hook selects.
     pub(super) ttl: Duration,
     /// Whether the hook applies to the node.
     pub(super) eligibility: EvictionEligibility,
@@ -55,8 +55,8 @@ pub(super) enum ClientAlternative {
 struct EquivalentRoutes<'p> {
     /// The route of the first service.
     route: &'p ServiceRoute,
-    /// The longest TTL of the services.
-    ttl_secs: u32,
+    /// The longest cache time of the services.
+    ttl: Duration,
     names: Vec<&'p Name>,
 }
 
@@ -92,8 +92,7 @@ pub(super) fn assess_nodes(
         if !is_selected || cluster.target.is_some() || cluster.writer.is_some() {
             continue;
         }
-        let Some(ttl_secs) = routes.iter().map(|routes| routes.ttl_secs).max() else { continue };
-        let ttl = Duration::from_secs(ttl_secs.into());
+        let Some(ttl) = routes.iter().map(|routes| routes.ttl).max() else { continue };
         let scope = EvictionScope {
             snapshot,
             hook,
@@ -114,17 +113,20 @@ pub(super) fn assess_nodes(
 fn group_routes<'p>(plan: &'p Plan, names: &[Name]) -> Vec<EquivalentRoutes<'p>> {
     let mut groups: Vec<EquivalentRoutes<'p>> = Vec::new();
     let mut indexes: HashMap<ChoiceKey, usize> = HashMap::new();
-    for route in plan.routes.iter().filter(|route| route.is_steering()) {
+    // The AAAA route of a service with external targets chooses no cluster, but it does return nodes.
+    let follows_cname =
+        |route: &ServiceRoute| route.other_family.is_some_and(|id| plan.route(id).role == RouteRole::Alias);
+    for route in plan.routes.iter().filter(|route| route.is_steering() || follows_cname(route)) {
         let name = &plan.services[route.service.0 as usize].owner;
         if !names.is_empty() && !names.contains(name) {
             continue;
         }
         let index = *indexes.entry(plan.choice_key(route)).or_insert_with(|| {
-            groups.push(EquivalentRoutes { route, ttl_secs: 0, names: Vec::new() });
+            groups.push(EquivalentRoutes { route, ttl: Duration::ZERO, names: Vec::new() });
             groups.len() - 1
         });
         let group = &mut groups[index];
-        group.ttl_secs = group.ttl_secs.max(route.ttl_secs);
+        group.ttl = group.ttl.max(route.cache_time());
         group.names.push(name);
     }
     groups
@@ -193,7 +195,12 @@ impl EvictionScope<'_> {
         if is_in_service {
             return EvictionEligibility::InService;
         }
-        let by_override = node_override.map(|active| {
+        // In a fleet, the other nameservers still return a node that only a local override removes.
+        let is_in_fleet = !self.snapshot.quorum.name.is_empty();
+        let shared_override = node_override.filter(|active| {
+            !is_in_fleet || active.runtime.as_ref().is_none_or(|runtime| runtime.stamp.is_some())
+        });
+        let by_override = shared_override.map(|active| {
             let is_drain = active.kind == OverrideKind::Drain;
             (if is_drain { EvictionCause::Drain } else { EvictionCause::Down }, active.reason.to_string())
         });
@@ -277,7 +284,10 @@ impl EvictionScope<'_> {
     /// clients to a few clusters, so one healthy cluster is not enough.
     fn worst_alternative(&self) -> ClientAlternative {
         let (snapshot, mut worst) = (self.snapshot, ClientAlternative::Healthy);
-        for route in self.routes.iter().map(|routes| routes.route) {
+        // A CNAME moves the clients of both address families, but only from clusters with IPv4 addresses.
+        let is_ipv6_only = !self.cluster.has_family(IpFamily::V4);
+        let routes = self.routes.iter().map(|routes| routes.route);
+        for route in routes.filter(|route| route.is_steering() || is_ipv6_only) {
             // After a total outage, responses fail open until the first clusters have waited for the others.
             if snapshot.recovering.get(usize::from(route.group)) == Some(&true) {
                 return ClientAlternative::LastResort;
