@@ -77,6 +77,11 @@ impl DrainFixture {
 
     /// Lets time pass, and returns the progress of the oldest override.
     fn advance(&mut self, seconds: u64) -> DrainProgress {
+        self.try_advance(seconds).unwrap()
+    }
+
+    /// Lets time pass, and returns the progress of the oldest override, if it has any.
+    fn try_advance(&mut self, seconds: u64) -> Option<DrainProgress> {
         self.sim.advance(Duration::from_secs(seconds));
         let pending_servers = |_: &RuntimeOverride| self.pending_servers.clone();
         let inputs = DrainInputs {
@@ -86,7 +91,7 @@ impl DrainFixture {
             now: self.sim.now,
             unix_now: START_TIME + self.sim.uptime(),
         };
-        self.tracker.update(inputs).remove(0).unwrap()
+        self.tracker.update(inputs).remove(0)
     }
 
     /// Asserts that the nodes of the oldest override can be stopped in exactly `seconds`.
@@ -237,7 +242,30 @@ fn nodes_with_clients_or_an_unreadable_count_cannot_be_stopped() {
     assert!(!unreadable.safe_to_stop);
     let sin_2 = fixture.sim.select_targets("sin/sin-2", None).remove(0);
     fixture.sim.bring_down(&sin_2);
-    assert!(fixture.advance(1).safe_to_stop, "a node that is down is not waited for");
+    // A node keeps its clients if it fails its health check only briefly.
+    fixture.assert_safe_after(30);
+}
+
+#[test]
+fn wait_starts_again_after_a_restart() {
+    let mut fixture = DrainFixture::new(&play("edge", 20));
+    let fra = fixture.sim.select_targets("fra", None).remove(0);
+    fixture.sim.bring_down(&fra);
+    fixture.set_override("drain", "sin");
+    assert!(!fixture.advance(25).in_rotation.is_empty());
+    fixture.sim.bring_up(&fra);
+    fixture.tracker = DrainTracker::new(fixture.sim.now);
+    fixture.assert_safe_after(20);
+}
+
+#[test]
+fn override_whose_node_has_left_the_configuration_has_no_progress() {
+    let mut fixture = DrainFixture::new(&play("edge", 20));
+    fixture.set_override("drain", "sin/sin-2");
+    let mut files = files_with_zone(&play("edge", 20));
+    files.insert("zones/clusters.toml", &CLUSTERS_TOML.replace(r#"node.sin-2 = ["192.0.2.12"]"#, ""));
+    fixture.sim.reload(&files).unwrap();
+    assert_eq!(fixture.try_advance(25), None);
 }
 
 /// A client can connect after the last probe and before caches expire.

@@ -138,6 +138,19 @@ fn drain_waits_for_a_nameserver_that_lacks_the_override() {
 }
 
 #[test]
+fn drain_does_not_finish_on_a_nameserver_that_cannot_join_its_fleet() {
+    let mut fleet = TestFleet::start(2, "");
+    fleet.servers[0].cli_stdout(&["drain", "sin-1", "--why", "disk"]);
+    fleet.servers.drain(..).for_each(|server| assert!(server.stop().success()));
+    std::fs::remove_file(fleet.fixture.path("ns1/state/fleet.json")).unwrap();
+    let server = ServerProcess::start(&fleet.config_path(1));
+    wait_until("the drain waits for the fleet", || {
+        let status = fetch_status(&server);
+        status["overrides"][0]["progress"]["pending_servers"] == json!(["the rest of the fleet"])
+    });
+}
+
+#[test]
 fn signed_zone_has_the_same_keys_on_all_nameservers() {
     let fleet = TestFleet::start(2, "");
     let signed = format!("{SERVICES_TOML}[dnssec]\n{UNREACHABLE_PARENT}sign = true\n");

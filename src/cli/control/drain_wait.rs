@@ -57,6 +57,10 @@ impl AwaitedOverride {
             )
         })?;
         match &entry.progress {
+            None if entry.nodes.is_empty() => Err(format!(
+                "not safe to stop {target}: its `{verdict}` override no longer matches any node; a node that \
+                 was renamed is back in rotation"
+            )),
             None => Err("the running server does not support `--wait`; upgrade and restart it".to_owned()),
             Some(progress) if progress.in_rotation.is_empty() => Ok(progress),
             Some(progress) => Err(format!(

@@ -239,7 +239,7 @@ pub struct OverrideStatus {
     /// Whether the override has been saved to disk.
     #[serde(rename = "kept")]
     pub is_persisted: bool,
-    /// What remains before the nodes can be stopped. `None` for an `up` override.
+    /// What remains before the nodes can be stopped. `None` for an `up` override, or if its nodes are gone.
     pub progress: Option<DrainProgress>,
 }
 

@@ -49,8 +49,13 @@ impl ServerHandle {
 
     /// Updates and returns the progress of the active overrides of `snapshot`, then of its scheduled ones.
     fn update_drain_progress(&self, snapshot: &Snapshot) -> Vec<Option<DrainProgress>> {
-        let pending_servers = |runtime: &RuntimeOverride| {
-            self.fleet.get().map(|fleet| fleet.peers_without_override(runtime)).unwrap_or_default()
+        let pending_servers = |runtime: &RuntimeOverride| match self.fleet.get() {
+            Some(fleet) => fleet.peers_without_override(runtime),
+            // The other nameservers may never have received the override, or may have cleared it.
+            None if runtime.stamp.is_some() && self.fleet.join_error().is_some() => {
+                vec!["the rest of the fleet".into()]
+            }
+            None => Vec::new(),
         };
         let stats = &self.context.stats;
         let mut tracker = stats.drain_tracker();

@@ -27,7 +27,7 @@ pub struct DrainProgress {
     pub pending_servers: Vec<Arc<str>>,
     /// How many clients are connected to the nodes. `None` if no health check has read a count.
     pub clients: Option<u64>,
-    /// The nodes whose health check should read a client count but does not, although it is not down.
+    /// The nodes whose health check should read a client count but does not, unless they stay down.
     pub uncounted: Vec<String>,
     /// Whether nothing remains.
     pub safe_to_stop: bool,

@@ -19,6 +19,9 @@ use crate::topology::cluster::{ClusterId, OverrideKind};
 
 /// The longest time that a client count takes from its probe into a snapshot.
 const COUNT_PUBLISH_DELAY: Duration = Duration::from_secs(1);
+/// How long a node without a client count must be down before its clients are assumed to be gone. A busy node
+/// can fail its health check for a few seconds and keep all of them.
+const DOWN_GRACE_PERIOD: Duration = Duration::from_secs(30);
 /// The tolerance for rounding a Unix time up, because the two clocks are not read at the same instant.
 const CLOCK_READ_SKEW: Duration = Duration::from_millis(10);
 
@@ -73,6 +76,8 @@ struct DrainHistory {
     served_until: Instant,
     /// The longest TTL since the override started. A reload does not shorten the TTL of cached answers.
     max_ttl: Duration,
+    /// Whether the override last selected only nodes of dynamic zones, which may deregister while they drain.
+    has_only_dynamic_nodes: bool,
 }
 
 /// The current state of an override's nodes.
@@ -96,8 +101,8 @@ impl DrainTracker {
     }
 
     /// Returns the progress of the snapshot's active overrides, followed by that of its scheduled ones;
-    /// `None` for an `up` override. Call this regularly, because it notices only what is true at the time of
-    /// a call.
+    /// `None` for an `up` override, and for one whose nodes are no longer in the configuration. Call this
+    /// regularly, because it notices only what is true at the time of a call.
     pub fn update(&mut self, inputs: DrainInputs<'_>) -> Vec<Option<DrainProgress>> {
         let DrainInputs { snapshot, now, .. } = inputs;
         let mut previous = std::mem::take(&mut self.histories);
@@ -119,14 +124,24 @@ impl DrainTracker {
                 // A new override took effect at some point between its creation and now. In a fleet, even an
                 // old one may have just arrived.
                 was_served: runtime.since >= self.started || key.is_fleet_wide,
-                served_until: runtime.since,
+                // The previous run may have returned the nodes until it stopped.
+                served_until: runtime.since.max(self.started),
                 max_ttl: Duration::ZERO,
+                has_only_dynamic_nodes: false,
             });
+            let inventory = &snapshot.plan.inventory;
+            let ids: Vec<ClusterId> =
+                inventory.ids().filter(|id| runtime.target.matches_cluster(inventory.cluster(*id))).collect();
+            if !ids.is_empty() {
+                history.has_only_dynamic_nodes = ids.iter().all(|id| inventory.cluster(*id).writer.is_some());
+            } else if !history.has_only_dynamic_nodes {
+                // The nodes may be back in rotation under other names.
+                all_progress.push(None);
+                continue;
+            }
             let mut survey = NodeSurvey::default();
-            for id in snapshot.plan.inventory.ids() {
-                if runtime.target.matches_cluster(snapshot.plan.inventory.cluster(id)) {
-                    survey.add_cluster(inputs, runtime, id, &last_resorts);
-                }
+            for id in ids {
+                survey.add_cluster(inputs, runtime, id, &last_resorts);
             }
             if is_active {
                 history.max_ttl = history.max_ttl.max(survey.max_ttl);
@@ -183,7 +198,7 @@ impl NodeSurvey {
     /// [`find_last_resort_clusters`].
     fn add_cluster(
         &mut self,
-        DrainInputs { snapshot, steering, .. }: DrainInputs<'_>,
+        DrainInputs { snapshot, steering, now, .. }: DrainInputs<'_>,
         runtime: &RuntimeOverride,
         id: ClusterId,
         last_resorts: &OnceCell<BTreeSet<ClusterId>>,
@@ -210,7 +225,7 @@ impl NodeSurvey {
                 }
                 Some(OverrideKind::Up) | None => true,
             };
-            self.add_clients(pools, index, &name);
+            self.add_clients(pools, index, &name, now);
             if is_in_rotation {
                 self.in_rotation.push(name);
             }
@@ -234,7 +249,7 @@ impl NodeSurvey {
 
     /// Adds the clients of the cluster's node with this `index` and `name`. All addresses and checks of a
     /// node may count the same clients, so the highest count applies.
-    fn add_clients(&mut self, pools: &ClusterPools, index: usize, name: &str) {
+    fn add_clients(&mut self, pools: &ClusterPools, index: usize, name: &str, now: Instant) {
         let mut by_check: BTreeMap<&str, Vec<&TargetState>> = BTreeMap::new();
         for state in &pools.targets {
             let check = &state.target.spec.check;
@@ -252,7 +267,10 @@ impl NodeSurvey {
                     self.max_count_age.max(check.interval + check.timeout + COUNT_PUBLISH_DELAY);
             } else {
                 // A node that is down may never report a count again.
-                is_uncounted |= states.iter().any(|state| state.effective_verdict != Verdict::Down);
+                is_uncounted |= states.iter().any(|state| {
+                    state.effective_verdict != Verdict::Down
+                        || now < state.local_verdict.since + DOWN_GRACE_PERIOD
+                });
             }
         }
         if let Some(node_clients) = node_clients {
