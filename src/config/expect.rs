@@ -186,7 +186,7 @@ fn reject_node_selectors(selectors: &[SpannedValue<NodeSelector>], diagnostics: 
 /// Builds the error for an expectation whose `gets` list names a node, where only clusters and regions are
 /// allowed.
 pub(crate) fn node_in_gets_error(node: &NodeSelector, span: SourceSpan) -> Diagnostic {
-    let message = format!("`{node}` is a node, but `gets` only accepts clusters and regions");
+    let message = format!("`{node}` is a node, but `gets` accepts only clusters and regions");
     Diagnostic::error(span, message)
         .with_hint("to expect specific nodes, use `addresses` and list every address that may be returned")
 }

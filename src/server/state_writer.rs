@@ -209,8 +209,8 @@ fn attempt_write(name: &'static str, file: &mut PendingWrite, stats: &ServerStat
             if stats.write_errors().record_failure(name, error, unix_now()) {
                 tracing::error!(
                     target: "steerdns::server::keeping",
-                    "failed to write `{name}`: {error}; will retry, but the changes will be lost if the \
-                     server restarts first"
+                    "failed to write `{name}`: {error}; unsaved changes will be lost if the server restarts \
+                     before a retry succeeds"
                 );
             }
         }

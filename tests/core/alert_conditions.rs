@@ -256,11 +256,11 @@ fn check_that_cannot_probe_reports_the_number_of_unknown_targets() {
         .iter()
         .map(|condition| (condition.identity.kind, &*condition.summary, condition.since))
         .collect();
-    let summary = "this nameserver cannot probe 2 of 6 targets for health check \"edge\", including fra/fra-1 \
+    let summary = "this nameserver cannot run health check \"edge\" on 2 of 6 targets, including fra/fra-1 \
                    at 192.0.2.21";
     assert_eq!(actual, [(AlertKind::CheckBlind, summary, NOW - Duration::from_secs(61))]);
     sim.record_success(&fra);
-    assert!(active_conditions(&sim)[0].summary.contains("cannot probe 1 of 6"));
+    assert!(active_conditions(&sim)[0].summary.contains("on 1 of 6 targets"));
 }
 
 #[test]
@@ -375,7 +375,7 @@ fn isolated_server_reports_isolation_instead_of_node_failures() {
     assert_eq!(condition_keys(&conditions), [(AlertKind::VantageInDoubt, "", false)]);
     assert_eq!(
         conditions[0].summary,
-        "this nameserver may be isolated from the network: 6 of 6 targets and most canaries are failing; \
+        "this nameserver may be isolated from the network: 6 of 6 targets are failing, as are most canaries; \
          DNS responses use the last known health status"
     );
     assert_eq!(conditions[0].since, NOW - Duration::from_secs(3));

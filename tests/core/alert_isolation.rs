@@ -105,7 +105,7 @@ fn simultaneous_failure_without_canaries_reports_both_possible_causes() {
     assert_eq!(
         isolation_summaries(&conditions),
         ["all nodes are failing (2 clusters failed within 3s); without canaries, this nameserver cannot \
-          distinguish a local network fault from a global outage, such as a bad release"]
+          distinguish a local network fault from a global outage, such as one caused by a bad release"]
     );
     let down = conditions.iter().filter(|condition| condition.identity.kind == AlertKind::AllDown);
     assert_eq!(down.count(), 2, "health status still applies, so AllDown fires for both families");

@@ -116,7 +116,7 @@ fn headline_states_viewer_impact_and_what_is_down() {
     );
     let expected = "Clients of play.live.example.com are routed to unhealthy nodes. All nodes are failing \
                     (2 clusters failed within 1s); without canaries, this nameserver cannot distinguish a local \
-                    network fault from a global outage, such as a bad release";
+                    network fault from a global outage, such as one caused by a bad release";
     assert_eq!(headline_after_failure(&["sin", "fra"]), expected);
     let ipv4_targets = [&ipv4_targets[..], &["fra/fra-1/192.0.2.21"]].concat();
     let expected = "Clients of play.live.example.com can connect only over IPv6. No healthy nodes for \

@@ -62,7 +62,7 @@ fn each_cause_is_reported_with_client_and_key() {
             "`ci` uses hmac-sha256, but the client used hmac-sha512",
         ),
         (sign_as_ci(TsigAlgorithm::Sha256, b"old", &message), "UPDATE", "`ci` (BADSIG)"),
-        (sign_message("ci", &message, NOW_SECS - 900), "UPDATE", "`ci` is 900s behind"),
+        (sign_message("ci", &message, NOW_SECS - 900), "UPDATE", "`ci` has a timestamp 900s behind"),
         (sign_with_truncated_mac(&message, 16), "UPDATE", "`ci` (BADTRUNC)"),
         (sign_with_truncated_mac(&message, 4), "UPDATE", "malformed signature for TSIG key `ci`"),
         (

@@ -76,8 +76,8 @@ fn suggested_file_name_is_a_zone_that_clients_query() {
         .assert_diagnostic(Warning, "name the file after its zone");
     config_with_file("192.0.2.zone", ZONE_HEADER).assert_diagnostic(
         Note,
-        "`zones/192.0.2.zone` defines a zone that will receive no queries, because the file name is used as \
-         the zone name (rename the file to \
+        "`zones/192.0.2.zone` defines a zone that will receive no queries, because the zone is named after \
+         the file and the file appears to be misnamed (rename the file to \
          `2.0.192.in-addr.arpa.zone`",
     );
     config_with_file("example.net.txt.zone", ZONE_HEADER)

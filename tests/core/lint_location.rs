@@ -32,10 +32,9 @@ fn location_far_from_geoip_gets_a_note_unless_a_geofeed_confirms_it() {
     assert_eq!(load_diagnostics("\"Mumbai\"", INDIA, ""), "");
     assert_eq!(
         load_diagnostics(SINGAPORE, INDIA, ""),
-        "small/clusters.toml:2:9: note: the location of cluster `own` is far from the GeoIP location of \
-         its addresses \
-         (country: IN) (check `place`; if it is correct, add a geofeed for the cluster's addresses, as \
-         described in docs/geoip.md)\n"
+        "small/clusters.toml:2:9: note: cluster `own` has a configured location that is far from the GeoIP \
+         location of its addresses (country: IN) (check the cluster's `place`; if the value is correct, \
+         add a geofeed for the cluster's addresses (see docs/geoip.md))\n"
     );
     assert_eq!(load_diagnostics(SINGAPORE, INDIA, "117.192.0.0/24,SG,,,\n"), "");
 }

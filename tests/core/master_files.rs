@@ -132,7 +132,7 @@ const LINE_CASES: &[(&str, &[&str])] = &[
     (
         "a FOO bar",
         &[
-            "4:3: unknown record type `FOO` | specify other record types by number, such as `TYPE123` (RFC 3597)",
+            "4:3: unknown record type `FOO` | specify other record types by number, as in `TYPE123` (RFC 3597)",
         ],
     ),
     (
@@ -246,13 +246,13 @@ const LINE_CASES: &[(&str, &[&str])] = &[
     (
         "a A 192.0.2.1\n$ORIGIN lab.example.com.\n  A 192.0.2.7\n  A 192.0.2.8",
         &[
-            "warning 6:3: this record belongs to `a.example.com.`, not `lab.example.com.`, because the line starts with whitespace | add an explicit owner name, or `@` for the current `$ORIGIN`",
+            "warning 6:3: this record belongs to `a.example.com.`, not `lab.example.com.`, because the line starts with whitespace | start the line with an owner name, or with `@` for the current `$ORIGIN`",
         ],
     ),
     (
         "a RP Admin@example.com .",
         &[
-            "warning 4:3: mailbox in RP record contains `@` | use `admin.example.com.`; the first dot replaces the `@` (RFC 1035 §3.3.13)",
+            "warning 4:3: mailbox in RP record contains `@` | use `admin.example.com.`; in a mailbox name, `@` is written as a dot (RFC 1035 §3.3.13)",
         ],
     ),
     (
@@ -311,7 +311,7 @@ const LINE_CASES: &[(&str, &[&str])] = &[
     (
         "$INCLUDE wrong.inc",
         &[
-            "wrong.inc:2:3: unknown record type `host` | specify other record types by number, such as `TYPE123` (RFC 3597)",
+            "wrong.inc:2:3: unknown record type `host` | specify other record types by number, as in `TYPE123` (RFC 3597)",
             "wrong.inc:3:8: invalid IPv4 address `nowhere` | the syntax for an A record is `address`",
         ],
     ),
@@ -431,7 +431,7 @@ const LINE_CASES: &[(&str, &[&str])] = &[
     (
         "@ ALIAS elsewhere.example.",
         &[
-            "4:3: `ALIAS` records are not supported because steerdns does not resolve names in other zones | use a CNAME record, or define a service if the name cannot have a CNAME (for example, at the zone apex)",
+            "4:3: `ALIAS` records are not supported because steerdns does not resolve names in other zones | use a CNAME record; at the zone apex, or wherever else a CNAME is not allowed, define a service instead",
         ],
     ),
     ("a TYPE41 \\# 0", &["4:3: record type `TYPE41` is valid only in DNS messages, not in zone files"]),
@@ -621,13 +621,13 @@ const FILE_CASES: &[(&str, &[&str])] = &[
     (
         "$TTL 1h\n@ SOA ns1 admin@example.com. 1 2 3 4 5\n@ NS a.example.net.\n",
         &[
-            "warning 2:3: mailbox in SOA record contains `@` | use `admin.example.com.`; the first dot replaces the `@` (RFC 1035 §3.3.13)",
+            "warning 2:3: mailbox in SOA record contains `@` | use `admin.example.com.`; in a mailbox name, `@` is written as a dot (RFC 1035 §3.3.13)",
         ],
     ),
     (
         "$TTL 1h\n@ SOA ns1 first.last@example.com 1 2 3 4 5\n@ NS a.example.net.\n",
         &[
-            "warning 2:3: mailbox in SOA record contains `@` | use `first\\.last.example.com.`; the first dot replaces the `@` (RFC 1035 §3.3.13)",
+            "warning 2:3: mailbox in SOA record contains `@` | use `first\\.last.example.com.`; in a mailbox name, `@` is written as a dot (RFC 1035 §3.3.13)",
         ],
     ),
     (
@@ -681,7 +681,7 @@ const FILE_CASES: &[(&str, &[&str])] = &[
     (
         "\u{feff}$TTL 1h\n@ SOA a b 1 2 3 4 5\n@ NS a.example.net.\n",
         &[
-            "1:1: file starts with a byte order mark (BOM), which NSD, Knot and BIND also reject | save the file as UTF-8 without a BOM",
+            "1:1: file starts with a byte order mark (BOM), which is not allowed in zone files | save the file as UTF-8 without a BOM",
         ],
     ),
     (

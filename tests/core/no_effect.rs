@@ -33,8 +33,8 @@ fn weight_too_small_for_a_slot_is_reported_with_the_minimum_weight() {
     let light = CLUSTERS.replace("weight = 50", "weight = 1");
     assert_eq!(
         load_diagnostics(&light, "answers = 1\n"),
-        "small/clusters.toml:13:24: warning: node `fra-3` is never returned to clients because its weight of \
-         1 is too low for the node to receive any of the 64 slots (increase the weight to at least 3)\n"
+        "small/clusters.toml:13:24: warning: node `fra-3` is never returned to clients because its weight \
+         (1) is too low to be assigned any of the cluster's 64 client slots (increase the weight to at least 3)\n"
     );
     let enough = CLUSTERS.replace("weight = 50", "weight = 3");
     assert_eq!(load_diagnostics(&enough, "answers = 1\n"), "", "the suggested weight is enough");
@@ -49,8 +49,7 @@ fn service_whose_clusters_are_all_overridden_down_is_reported() {
     assert_eq!(load_diagnostics(&one, ""), "");
     let all = one.replace("[cluster.fra.node]", &with_override("fra"));
     let output = load_diagnostics(&all, "");
-    let expected =
-        "`play.live.example.com.` returns no A records to its clients, because all clusters available";
+    let expected = "`play.live.example.com.` returns no A records to its clients because every cluster";
     assert!(output.contains(expected) && output.lines().count() == 1, "{output}");
     let rule = "[[policy.p.rule]]\nfrom = { continent = [\"AS\"] }\nonly = [\"sin\"]\n";
     let output = load_diagnostics(&format!("{one}{rule}"), "policy = \"p\"\n");

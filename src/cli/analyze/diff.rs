@@ -213,8 +213,8 @@ impl DiffArgs {
                 let [new_share, old_share] =
                     [sums.unanswered, unanswered].map(|share| format!("{:.1}%", share * 100.0));
                 regressions.push(format!(
-                    "with {target} down, {new_share} of a service's clients get no answer (previously \
-                     {old_share})"
+                    "with {target} down, {new_share} of clients of the worst-affected service get no answer \
+                     (previously {old_share})"
                 ));
             }
         }

@@ -145,8 +145,8 @@ impl ExplainArgs {
         if !down.is_empty() && is_load_known(&plan) {
             let peak_percent = DEFAULT_PEAK_UTILIZATION * 100.0;
             eprintln!(
-                "steerdns: simulating load balancing, with the busiest cluster at {peak_percent:.0}% of \
-                 its capacity before the simulated failure"
+                "steerdns: simulating load balancing, assuming that the busiest cluster is at \
+                 {peak_percent:.0}% of its capacity before the failure"
             );
         }
         let locations = locations.unwrap_or_else(LocationTable::new_empty);

@@ -158,7 +158,7 @@ fn format_learn_summary(stats: &LearnStats, inventory: &Inventory) -> String {
         );
     }
     if *slower_routes > 0 {
-        summary += &format!("found {} with a higher RTT than usual\n", format_count(*slower_routes, "route"));
+        summary += &format!("found {} with an unusually high RTT\n", format_count(*slower_routes, "route"));
     }
     if *dropped_rows > 0 {
         summary += &format!(

@@ -57,7 +57,7 @@ impl LogLineCounts {
             }
         };
         add_line(*invalid, &format!("with errors (first error: {first_error})"));
-        add_line(*without_rtt, "without an RTT (such as HTTP/3 requests)");
+        add_line(*without_rtt, "without an RTT (this is normal for HTTP/3 requests)");
         add_line(*in_future, "with a timestamp in the future");
         summary
     }
@@ -183,9 +183,7 @@ impl<'i> AccessLogReader<'i> {
         let Some(cluster) = cluster else {
             return self.lines.count_invalid(|| match sample.cluster {
                 Some(key) => format!("unknown cluster `{}`", format_value(key)),
-                None => {
-                    "missing cluster name; pass the log as `CLUSTER=FILE`, such as `sin=access.log`".into()
-                }
+                None => "missing cluster name; pass the log as `CLUSTER=FILE`, as in `sin=access.log`".into(),
             });
         };
         match sample.rtt_micros {

@@ -97,8 +97,8 @@ impl DrainArgs {
         match entries.max_by_key(|entry| entry.fleet) {
             Some(entry) if entry.fleet == is_in_fleet => Ok(entry),
             Some(_) => Err(format!(
-                "cannot wait for {resolved}: the override does not apply to the rest of the fleet because \
-                 this nameserver is disconnected; run the command on another nameserver"
+                "cannot wait for {resolved} to drain: this nameserver is disconnected from the fleet, so the \
+                 override applies only locally; run the command on another nameserver"
             )),
             None => Err(format!("the override for {resolved} was cleared or has expired")),
         }

@@ -53,7 +53,7 @@ impl AwaitedOverride {
         });
         let entry = entry.ok_or_else(|| {
             format!(
-                "not safe to stop {target}: its `{verdict}` override was cleared or replaced, or has expired"
+                "not safe to stop {target}: its `{verdict}` override was cleared, was replaced or has expired"
             )
         })?;
         match &entry.progress {
@@ -61,7 +61,9 @@ impl AwaitedOverride {
                 "not safe to stop {target}: its `{verdict}` override no longer matches any node; a node that \
                  was renamed is back in rotation"
             )),
-            None => Err("the running server does not support `--wait`; upgrade and restart it".to_owned()),
+            None => {
+                Err("the running server does not support `--wait`; upgrade and restart the server".to_owned())
+            }
             Some(progress) if progress.in_rotation.is_empty() => Ok(progress),
             Some(progress) => Err(format!(
                 "not safe to stop {target}: {}; either some clients have no other healthy node, or a newer \

@@ -111,7 +111,7 @@ fn validate_server_name(name: &str) -> Result<(), String> {
     match invalid_key_reason(name) {
         None => Ok(()),
         Some(fault) => {
-            Err(format!("the name `{name}` {fault}: use only letters, digits and hyphens, such as `ns1`"))
+            Err(format!("the name `{name}` {fault}: use only letters, digits and hyphens, as in `ns1`"))
         }
     }
 }
@@ -142,7 +142,7 @@ fn init_fleet(name: Option<String>, config: &ConfigArgs) -> Result<String, Strin
     let configured_name = server.fleet.as_ref().map(|fleet| fleet.value.name.to_string());
     let name = name
         .or(configured_name)
-        .ok_or("missing nameserver name: set one with --name, such as `--name ns1`")?;
+        .ok_or("missing nameserver name: specify it with --name, as in `--name ns1`")?;
     validate_server_name(&name)?;
     save_credentials(&server, &FleetCredentials::create_fleet(&name)?)?;
     let next = "to add another nameserver, run `steerdns fleet add NAME` on this machine";
@@ -295,10 +295,10 @@ pub(crate) fn format_fleet_status(status: &Value, use_color: bool) -> String {
         }
         (_, 0, 0, []) => format!("the fleet is in sync ({nameservers})"),
         (_, 0, 0, differ) if differ.contains(&"records") => {
-            format!("the fleet is inconsistent ({nameservers}); differences: {differences}")
+            format!("the fleet ({nameservers}) is inconsistent, with differences in {differences}")
         }
         (_, 0, 0, _) => {
-            format!("all changes are replicated ({nameservers}), but there are differences in {differences}")
+            format!("replication is up to date on {nameservers}, but they differ in {differences}")
         }
         (_, 0, unreachable, _) => format!("{unreachable} of {} nameservers cannot be reached", servers.len()),
         (_, lagging, ..) => format!("replication is behind on {lagging} of {} nameservers", servers.len()),

@@ -251,8 +251,8 @@ fn export_as_toml(overrides: &[Value]) -> String {
         if let Some(seconds) = entry["ends_in_s"].as_u64() {
             let remaining = duration::format_duration(Duration::from_secs(seconds));
             out += &format!(
-                "# this override expires in {remaining}, but overrides in the configuration never \
-                          expire\n"
+                "# this override expires in {remaining}, but will be permanent if you add it to the \
+                 configuration\n"
             );
         }
         let is_cluster_wide = !text("target").contains(['/', ':', '*']);
@@ -262,9 +262,7 @@ fn export_as_toml(overrides: &[Value]) -> String {
         let configured: HashSet<&str> = node_list("in_files").collect();
         for (cluster, node) in new_nodes {
             if !is_cluster_wide || configured.contains(&*format!("{cluster}/{node}")) {
-                out += &format!(
-                    "# in [cluster.{cluster}.node], inside {node} = {{ addresses = …, … }}:\n{line}"
-                );
+                out += &format!("# in [cluster.{cluster}.node], add this key to node `{node}`:\n{line}");
             }
         }
     }

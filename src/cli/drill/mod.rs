@@ -274,7 +274,7 @@ impl DrillArgs {
         let mut violations = Vec::new();
         if self.fail_if_unanswered && impact.unanswered > 0.0 {
             violations.push(format!(
-                "{killed}: {:.1}% of a service's clients get no answer",
+                "{killed}: {:.1}% of clients of the worst-affected service get no answer",
                 impact.unanswered * 100.0
             ));
         }
@@ -348,7 +348,7 @@ pub(super) fn fetch_answer_counts(server: &ControlClient) -> Result<BTreeMap<Arc
     let counts: BTreeMap<Arc<str>, u64> =
         answer_counts(&status).into_iter().map(|(cluster, count)| (cluster.into(), count)).collect();
     match counts.values().sum::<u64>() {
-        0 => Err("the running server has not answered any queries for a service yet; omit --live".into()),
+        0 => Err("the running server has not answered any service queries yet; omit --live".into()),
         _ => Ok(counts),
     }
 }

@@ -363,7 +363,7 @@ mod tests {
             monitor.into_report(&description, &status, false).faults
         };
         assert!(faults(true, None).is_empty() && faults(false, Some(0.5)).is_empty());
-        let never = "nothing was measured: no DNS response contained an address of the target nodes";
+        let never = "nothing was measured: no DNS response contained the address of any target node";
         assert_eq!(faults(false, None), [never]);
     }
 }

@@ -99,7 +99,7 @@ impl LiveDrillReport {
             faults.push("nothing was measured: no clients are routed to the target nodes".into());
         } else if self.last_answer_s.is_none() && !self.questions.iter().any(|stats| stats.seen) {
             faults.push(
-                "nothing was measured: no DNS response contained an address of the target nodes".into(),
+                "nothing was measured: no DNS response contained the address of any target node".into(),
             );
         }
         if interrupted {

@@ -52,7 +52,7 @@ impl NodesArgs {
         };
         if targets.is_empty() && self.target.is_some() {
             return print_stdout(
-                "the matching nodes have no active health checks because no service uses their cluster\n",
+                "the matching nodes are not being health-checked because no service uses their cluster\n",
             );
         }
         // Nodes that were requested by name are listed even if they are healthy.

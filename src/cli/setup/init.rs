@@ -239,7 +239,7 @@ impl InitArgs {
         let records: String =
             starter.render_delegation().lines().map(|record| format!("  {record}\n")).collect();
         format!(
-            "\nStart the server and query it as a client in Kuala Lumpur:\n\n  {serve}\n  \
+            "\nStart the server and send a test query from a simulated client in Kuala Lumpur:\n\n  {serve}\n  \
              dig @{address} -p {port} +short {name} +subnet=175.139.142.0/24\n\n\
              Once your nameservers are listening on port 53, ask {parent} to add these \
              records{examples}:\n\n{records}"

@@ -18,8 +18,8 @@ pub(crate) fn ensure_absent<'p>(dir: &Path, paths: impl IntoIterator<Item = &'p 
     match existing.is_empty() {
         true => Ok(()),
         false => Err(format!(
-            "{} would be overwritten: choose another directory with `--into`, or use `--force`, which backs \
-             up existing files",
+            "{} would be overwritten: choose another directory with `--into`, or use `--force` to back up \
+             and replace existing files",
             format_list(&existing, "and")
         )),
     }

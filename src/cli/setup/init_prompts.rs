@@ -14,7 +14,7 @@ pub(crate) fn prompt_for_missing(starter: &mut InitConfig, input: &mut impl BufR
             prompt_until_valid(input, "Zone to serve (such as live.example.com)", input::parse_host_name)?;
     }
     if starter.clusters.is_empty() {
-        eprintln!("\nName each cluster after its city or airport code, such as Mumbai or sin.");
+        eprintln!("\nName each cluster after its city (such as Mumbai) or airport code (such as sin).");
         while let Some(cluster) = prompt_for_cluster(&starter.clusters, input)? {
             starter.clusters.push(cluster);
         }

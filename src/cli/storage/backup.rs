@@ -63,8 +63,8 @@ impl BackupArgs {
         if let Some(key) = &summary.omitted_tls_key {
             let key = key.display();
             report += &format!(
-                "skipped the `[https]` certificate and key (`{key}`) because at least one of the two \
-                 files cannot be read\n"
+                "skipped the `[https]` certificate and key because one or both files cannot be read \
+                 (key file: `{key}`)\n"
             );
         }
         print_stdout(report)

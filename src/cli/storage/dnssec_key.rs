@@ -192,8 +192,8 @@ impl ManagedZone {
         match keys.is_empty() {
             false => Ok(keys),
             true => Err(format!(
-                "zone {} has no keys yet; set `sign = true` and reload the server to generate keys. If the \
-                 zone was previously signed, import or restore its existing keys first",
+                "zone {} has no keys yet. If the zone was previously signed, import or restore its keys; \
+                 otherwise, set `sign = true` and reload the server to generate new keys",
                 self.origin
             )),
         }
@@ -317,8 +317,8 @@ fn import_keys(files: &[PathBuf], dnskey: Option<&Path>, config: &ConfigArgs) ->
         if let Some(colliding) = read_zone_keys(&state_dir, origin)?.iter().find(has_tag_collision) {
             // Files are named by tag and algorithm, and validators would have to try both keys.
             return Err(format!(
-                "zone {origin} already has a different key with key tag {} and the same algorithm; replace \
-                 that key first with `steerdns key roll`",
+                "zone {origin} already has a different key with the same algorithm and key tag ({}); replace \
+                 the existing key with `steerdns key roll` before importing",
                 colliding.key.key_tag()
             ));
         }
@@ -380,7 +380,7 @@ fn start_rollover(zone: &ManagedZone, roll_zsk: bool) -> Result<String, String> 
             write_key(&state_dir, &zone.origin, key, times).map_err(write_error)?;
         }
         return Ok(format!(
-            "zone {} is now signed with a single key; the zone-signing key will be removed once its \
+            "zone {} is now signed with a single key; the old zone-signing key will be removed once its \
              signatures have expired from caches\n",
             zone.origin
         ));

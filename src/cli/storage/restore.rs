@@ -114,8 +114,8 @@ impl RestoreArgs {
         for path in &skipped {
             let (path, directory) = (path.display(), path.parent().unwrap_or(Path::new("/")).display());
             output += &format!(
-                "skipped `{path}`: use `--replace` to overwrite an existing certificate, or \
-                 `--into {directory}` to allow restoring to that directory\n"
+                "skipped `{path}`: either the certificate or key already exists (use `--replace`), or the \
+                 directory is not an allowed destination (use `--into {directory}`)\n"
             );
         }
         for path in plan.missing_databases() {

@@ -70,8 +70,8 @@ impl ControlClient {
             load::read_server_config_lenient(config).map_err(|diagnostics| render(&diagnostics))?;
         if has_errors(&diagnostics) {
             eprintln!(
-                "{}steerdns: continuing despite these errors, because a running server keeps its last known \
-                 good configuration",
+                "{}steerdns: continuing despite these errors, because the server may still be running the \
+                 last known good configuration",
                 render(&diagnostics)
             );
         }
@@ -128,8 +128,8 @@ fn discover_config() -> Result<PathBuf, String> {
         [demo] => {
             if exists && !is_example {
                 eprintln!(
-                    "steerdns: cannot connect to the server configured in `{}` as the current user; using \
-                     the running demo instead",
+                    "steerdns: the current user cannot connect to the server configured in `{}`; using the \
+                     running demo instead",
                     default_path.display()
                 );
             }

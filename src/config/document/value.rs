@@ -244,7 +244,7 @@ impl<'d> ConfigValue<'d> {
         let Some(text) = self.as_str() else {
             let hint = (self.value.is_integer() || self.value.is_float()).then(|| {
                 format!(
-                    "use a quoted string with a unit, such as `{} = \"{}s\"`",
+                    "use a quoted string with a unit, as in `{} = \"{}s\"`",
                     self.key,
                     self.format_redacted()
                 )

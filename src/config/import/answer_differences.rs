@@ -57,7 +57,7 @@ pub(super) fn ensure_all_clients_answered(service: &mut ImportedService, diagnos
         service.owner,
         join_with_and(&unanswered)
     );
-    let hint = format!("steerdns returns addresses to every client, so these clients get {outcome}");
+    let hint = format!("steerdns returns addresses to every client, so the affected clients get {outcome}");
     diagnostics.push(Diagnostic::warning(service.span.clone(), message).with_hint(hint));
 }
 
@@ -152,8 +152,8 @@ pub(super) fn choose_answer_count(service: &ImportedService, diagnostics: &mut V
         let message =
             format!("`{}` returns all addresses at some sites, but only a subset at others", service.owner);
         let hint = format!(
-            "imported as `answers = {largest}`, which applies to all clusters of the service; decrease \
-             `answers` if traffic must be distributed by weight"
+            "imported as `answers = {largest}`, which applies to all clusters of the service; to \
+             distribute traffic by weight, decrease `answers`"
         );
         warn(message, hint);
         return largest;

@@ -67,8 +67,9 @@ impl OutputChecks {
         if let Some(service) = unchecked {
             let message = format!("`{}` has addresses without a health check", service.owner);
             diagnostics.push(Diagnostic::warning(service.span.clone(), message).with_hint(format!(
-                "all addresses without a health check get a TCP check on port {default_port}; edit the check \
-                 in zones/clusters.toml, or import again with `--port`"
+                "addresses that have no health check are imported with a TCP check on port \
+             {default_port}; edit the TCP check in zones/clusters.toml, or import again with \
+             `--port`"
             )));
         }
         let mut unique_probes: Vec<(ImportedProbe, u32)> = Vec::new();
@@ -159,7 +160,8 @@ impl OutputChecks {
                 format_duration(ttl)
             );
             diagnostics.push(Diagnostic::warning(probe.span.clone(), message).with_hint(format!(
-                "imported with a probe interval of {}, which detects failures within {new_detection_time}",
+                "the health check is imported with a probe interval of {}, so it detects failures \
+             within {new_detection_time}",
                 format_duration(check.interval)
             )));
         }

@@ -94,8 +94,10 @@ pub(super) fn render_server_toml(databases: &[(PathBuf, bool)], banner: &str) ->
         let missing = paths(false).replace('\n', "\n# ");
         write!(
             out,
-            "# The GeoIP database in the source configuration was not found, so the built-in country table is used.\n\
-             # [geoip]\n# databases = {missing}\n\n"
+            "# The GeoIP database that the source configuration uses was not found.\n\
+             # steerdns uses the built-in country table instead.\n\
+             # [geoip]\n\
+             # databases = {missing}\n\n"
         )
         .expect("writing to a String cannot fail");
     }

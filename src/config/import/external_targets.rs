@@ -70,11 +70,12 @@ fn drop_ipv6_only_sites(service: &mut ImportedService, diagnostics: &mut Vec<Dia
         let first = site.nodes.iter().flat_map(|node| &node.addresses).next();
         let Some(first) = first.filter(|_| !site.has_family(IpFamily::V4)) else { continue };
         let message = format!(
-            "`{}` sends some clients to hostnames and others to the IPv6-only site at `{first}`",
+            "`{}` returns a CNAME to some clients, but sends other clients to the IPv6-only site \
+             at `{first}`",
             service.owner
         );
-        let hint = "the site's addresses are not imported, because a CNAME applies to both IPv4 and IPv6; add a \
-             dual-stack cluster instead";
+        let hint = "the IPv6-only site is not imported, because a CNAME applies to both IPv4 and IPv6 \
+             queries; replace the site with a dual-stack cluster";
         diagnostics.push(Diagnostic::warning(service.span.clone(), message).with_hint(hint));
         site.nodes.retain(|node| node.target.is_some());
     }
@@ -163,16 +164,16 @@ pub(super) fn split_sites_by_target(service: &mut ImportedService, diagnostics: 
     };
     if has_raised_shares {
         warn(
-            "has targets that get less than 0.1% of its clients",
+            "has targets with a traffic share of less than 0.1%",
             "each of these targets is imported with the minimum share of 0.1%",
         );
     }
     if has_lost_weights {
         warn(
-            "has weights that cannot be imported, because steerdns selects these targets by failover order \
-             or distance",
-            "the targets are imported in failover order, highest weight first; to split traffic between \
-             them, add a rule with `share`",
+            "has weights that cannot be imported, because steerdns selects its targets by \
+             failover order or distance",
+            "the targets are imported in failover order, starting with the highest weight; to \
+             split traffic between the targets, add a rule with `share`",
         );
     }
 }

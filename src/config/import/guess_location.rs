@@ -83,7 +83,7 @@ pub(super) fn guess_site_location(
         return guess((city.point(), format!("{}, inferred from the name", city.name)), true);
     }
     let candidate = preferred_area.map(|(code, point)| {
-        (point, format!("guessed as {code}, because clients in that area prefer this cluster"))
+        (point, format!("guessed as {code}, because clients in that area are routed to this cluster first"))
     });
     let candidate = candidate.or_else(|| {
         let country = registered?;

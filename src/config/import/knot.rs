@@ -107,7 +107,8 @@ pub(super) fn import_file(
             else {
                 settings.record_setting(
                     name,
-                    "the imported zones do not include this module's records or behavior",
+                    "this module has no effect in steerdns; if it generates records, add them to the zone \
+             files manually",
                     &origin,
                     &value.span,
                 );
@@ -399,7 +400,7 @@ fn parse_client_match(
         };
         if parsed.is_none() {
             let message = format!(
-                "cannot convert value `{}` of key `{}` to a rule",
+                "cannot convert the value `{}` of the key `{}` to a routing rule",
                 format_value(value),
                 format_value(key)
             );

@@ -291,7 +291,7 @@ impl OutputConfig {
             return;
         }
         let message = format!(
-            "guessed the location of {}, because the source configuration has no coordinates",
+            "guessed the location of {} because the source configuration has no coordinates",
             format_truncated_list(guessed)
         );
         diagnostics

@@ -191,8 +191,8 @@ pub fn import_config(
             format_value(&path.to_string_lossy())
         );
         let hint = "copy the database to this machine and add it to `databases` under `[geoip]` in \
-                    steerdns.toml; without a database, `builtin = \"regions\"` can match subdivisions in \
-                    some countries, but not ASNs (see docs/geoip.md)";
+             steerdns.toml; alternatively, set `builtin = \"regions\"`, which covers the \
+             subdivisions of some countries but has no ASN data (see docs/geoip.md)";
         diagnostics.push(global_warning(message).with_hint(hint));
     }
     let mut config =
@@ -279,8 +279,9 @@ fn remove_static_addresses(zone: &mut ImportedZone, diagnostics: &mut Vec<Diagno
             );
             let diagnostic = Diagnostic::warning(span, message);
             diagnostics.push(diagnostic.with_hint(
-                "the static records are not imported, because a service answers all A and AAAA queries for \
-                 its name; add the addresses to the nodes in the service's clusters",
+                "the static records are not imported, because the service answers all A and AAAA \
+             queries for this name; to keep serving those addresses, add them as nodes to one of \
+             the service's clusters",
             ));
         }
     }

@@ -281,10 +281,10 @@ pub(super) fn add_service(
             "cannot merge the A and AAAA records for `{}`: the result would have too many routing rules",
             other.owner
         );
-        diagnostics.push(
-            Diagnostic::warning(span, message)
-                .with_hint("only the first record type is imported; add the other type manually"),
-        );
+        diagnostics.push(Diagnostic::warning(span, message).with_hint(
+            "only the record type that appears first is imported; add the records of the other \
+             type manually",
+        ));
     }
 }
 

@@ -120,8 +120,10 @@ impl ImportedZoneBuilder {
             if !self.lines.iter().any(|(line, _)| line.starts_with(&line_prefix)) {
                 self.add_record(&server, 3600, "A", "192.0.2.53", &span);
             }
-            let message =
-                format!("zone `{origin}` has no NS records in the source, because the provider manages them");
+            let message = format!(
+                "zone `{origin}` has no NS records in the input files, because the DNS provider \
+             manages those records"
+            );
             let hint = format!(
                 "`{label}` was added as a placeholder nameserver; replace it with the names \
          and addresses of your own nameservers"

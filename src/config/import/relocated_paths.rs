@@ -144,9 +144,9 @@ impl PathRelocator {
          next to the imported configuration"
                 ))
                 .with_hint(
-                    "if the configuration comes from another machine, copy the referenced files \
-         into the directory that contains the configuration; to use the local files \
-         without this warning, pass `--root /`",
+                    "if the configuration comes from another machine, copy the files that it references \
+             into the same directory as the configuration; to use this machine's files and \
+             suppress this warning, pass `--root /`",
                 ),
             }
         })

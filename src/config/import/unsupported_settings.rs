@@ -9,8 +9,8 @@ use crate::text::wording::format_value;
 use steerdns_core::dns::wire::name::Name;
 
 /// The hint for a zone that the old server transferred from a primary.
-pub(super) const SECONDARY_HINT: &str = "steerdns runs only as a primary; it serves the zone as currently stored in the file and does not \
-     transfer it from another server";
+pub(super) const SECONDARY_HINT: &str = "steerdns runs only as a primary, so the zone is served from the imported file and is not \
+     transferred from another server";
 /// The hint for secondaries and their keys.
 pub(super) const TRANSFERS_HINT: &str = "configure the secondaries in steerdns.toml; see docs/zones.md";
 /// The hint for a zone that only some clients were allowed to query.

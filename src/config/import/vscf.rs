@@ -198,8 +198,8 @@ impl VscfParser<'_> {
             match byte {
                 b'\\' => {
                     let Some((byte, rest)) = parse_escape(&bytes[self.pos + 1..]) else {
-                        let message = "invalid escape: `\\` must be followed by a character or a three-digit number up \
-                             to 255";
+                        let message = "invalid escape sequence: `\\` must be followed by a non-digit or by three digits \
+         (000 to 255)";
                         return Err(Diagnostic::error(self.span_at_cursor(1), message));
                     };
                     text.push(byte);

@@ -95,11 +95,11 @@ pub(super) fn infer_origin(
     let name = Path::new(&*source.path).file_name().unwrap_or_default().to_string_lossy();
     let inferred = ZoneGuess::from_file(&name, &source.text);
     if let Some(ZoneGuess { stem, network: Some(network) }) = &inferred {
-        let message = format!("assuming that this file is `{stem}`, the reverse zone for {network}");
+        let message = format!("assuming that this file contains `{stem}`, the reverse zone for {network}");
         let diagnostic = Diagnostic::warning(SourceSpan { source: source.clone(), range: 0..0 }, message);
         diagnostics.push(diagnostic.with_hint(
-            "if the file contains a different zone, add `$ORIGIN` with the zone name at the top of the \
-                 file",
+            "if the file contains a different zone, specify the zone name in an `$ORIGIN` line at the top of \
+             the file",
         ));
     }
     let bare_name = name.trim_end_matches(".zone").trim_start_matches("db.");
@@ -192,8 +192,8 @@ pub(super) fn remove_signing_records(zone: &mut ImportedZone, diagnostics: &mut 
     for (record_type, (type_name, span)) in removed {
         let hint = match record_type {
             ZONEMD => {
-                "the digest covers the original zone (RFC 8976 §3), so secondaries that verify it would \
-                 reject the imported zone"
+                "the ZONEMD digest matches only the original zone, so secondaries that verify digests \
+                 (RFC 8976) would reject the imported zone"
             }
             _ => {
                 "steerdns generates its own DNSSEC records; before you change the delegation, see \

@@ -32,14 +32,14 @@ pub(super) struct TemplateComments {
 }
 
 pub(super) const ENGLISH: TemplateComments = TemplateComments {
-    server: "Server settings. Validate with `steerdns check`; list all keys with `steerdns schema --words`.",
-    listen: "addresses for UDP and TCP; in production, use this machine's addresses and \
-         port 53",
+    server: "Server settings. Run `steerdns check` to validate them, or `steerdns schema --words` to list \
+         all keys.",
+    listen: "UDP and TCP listen addresses; in production, use this machine's addresses and port 53",
     state: "directory for persistent state; it contains secrets, so keep it out of Git",
-    nsid: "this server's name in alerts and in `dig +nsid`",
+    nsid: "server name shown in alerts and in `dig +nsid` output",
     admin: "serves the dashboard, /metrics and /status",
     removals: "destructive changes require `steerdns reload --accept-losses`",
-    geoip: "The built-in table locates clients by region. GeoIP databases take \
+    geoip: "The built-in table locates clients by region. Any GeoIP databases that you add take \
          precedence (docs/geoip.md).",
     alert: "Alert receivers (docs/alerts.md). Test them with `steerdns alert test`.",
     clusters: "Clusters, nodes and health checks. This file is shared by all zones.",
@@ -48,22 +48,20 @@ pub(super) const ENGLISH: TemplateComments = TemplateComments {
          service's `ttl`",
     timeout: "a shorter timeout can cause distant or busy nodes to be marked down",
     rise: "number of consecutive successful probes before a node returns to rotation",
-    tcp: "only tests that the port is open, so a hung server stays in rotation; prefer `http`, `https` or \
-          `rtmp`",
+    tcp: "tests only that the port is open and cannot detect a hung server; prefer `http`, `https` or `rtmp`",
     any_status: "any HTTP response passes; to require status 200-299, replace this line with \
          a `path` setting",
     any_certificate: "accepts any certificate; remove this line to require a valid certificate",
     handshake_only: "any RTMP handshake passes; to check an application, replace this line with \
          an `app` setting",
     location: "latitude, longitude",
-    probe: "`probe` sends health checks to a different address than the one returned in DNS responses.",
+    probe: "A node's `probe` key sends its health checks to an address other than the one in DNS responses.",
     services: "Services. Each client is routed to the nearest healthy cluster unless a rule applies \
                (docs/routing.md).",
     ttl: "how long resolvers may cache an answer; a longer TTL means fewer queries but slower failover",
-    detect_within: "maximum time to detect a failure, including fleet voting; stream checks can \
-         take longer than `ttl`",
-    ipv6: "AAAA answers use the nearest cluster that has IPv6; set to \"off\" to \
-         disable AAAA answers",
+    detect_within: "maximum acceptable time to detect a failure; set because stream checks can take longer \
+         than `ttl`",
+    ipv6: "answers AAAA queries from the nearest cluster that has IPv6; use \"off\" to disable AAAA answers",
     sticky: "keeps each player on one node, because nodes may name their HLS segments differently",
     zone: "Static records. The parent zone needs the same NS records and glue addresses.",
     serial: "serial, refresh, retry, expire, negative caching TTL",

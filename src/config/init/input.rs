@@ -78,7 +78,7 @@ pub fn parse_cluster_name(name: &str) -> Result<(String, Option<InitLocation>), 
         Some(problem) => match resolve_city(name) {
             Ok(city) => Ok((city.airport_code().into(), Some(InitLocation::City(city)))),
             Err((message, hint)) if cities::find_by_name(name).len() > 1 => Err(format!("{message}; {hint}")),
-            Err(_) => Err(format!("the cluster name {problem}, and it does not match a known city")),
+            Err(_) => Err(format!("the cluster name {problem}, and is not the name of a known city")),
         },
     }
 }
@@ -126,9 +126,8 @@ fn parse_node(text: &str) -> Result<InitNode, String> {
     let addresses = parse_addresses(served)?;
     if let Some(local) = addresses.iter().find(|address| address.is_loopback()) {
         return Err(format!(
-            "clients cannot reach the loopback address `{local}`; to test a node on this \
-         machine, specify it as `ADDRESS@PROBE_ADDRESS`, such as \
-         `192.0.2.11@127.0.0.1:8011`"
+            "clients cannot reach the loopback address `{local}`; to test a node on this machine, use the \
+             form `ADDRESS@PROBE_ADDRESS`, for example `192.0.2.11@127.0.0.1:8011`"
         ));
     }
     match probe {
@@ -210,7 +209,7 @@ pub fn parse_service(text: &str) -> Result<InitService, String> {
         }
         (PathRequirement::Required, None) => {
             return Err(format!(
-                "`{kind}` health checks require the path of a stream that is always live, such as \
+                "`{kind}` health checks require the path of a stream that is always live; use the form \
                  `{kind}/live/…`"
             ));
         }

@@ -64,8 +64,8 @@ pub(super) fn lint_zone_file_name(directory: &SpannedValue<PathBuf>, stem: &str)
     let guess = ZoneGuess::from_file_name(stem)
         .filter(|guess| guess.stem != stem && (has_invalid_tld || guess.network.is_some()))?;
     let message = format!(
-        "`{}` defines a zone that will receive no queries, because the file name is \
-         used as the zone name",
+        "`{}` defines a zone that will receive no queries, because the zone is named after the file and \
+         the file appears to be misnamed",
         format_path(directory, &format!("{stem}.zone"))
     );
     Some(Diagnostic::note(directory.span.clone(), message).with_hint(guess.rename_hint()))
@@ -244,8 +244,8 @@ impl IgnoredFileScanner<'_> {
         }
         let Some(first) = files.first() else {
             let note = note(
-                "is ignored because it is a directory or a broken symlink, or because its name is not \
-                 valid UTF-8"
+                "is ignored because it is a directory or a broken symlink, or has a name that is not valid \
+                 UTF-8"
                     .into(),
             );
             return has_config_extension(name)
@@ -256,8 +256,8 @@ impl IgnoredFileScanner<'_> {
             format_value(first),
             format_and_more(files.len() - 1)
         );
-        let hint = "move or symlink the files into the zone directory to load them; to suppress this note, \
-                    start the subdirectory's name with a dot";
+        let hint = "to load the files, move or symlink them into the zone directory; to suppress this note, \
+                    prefix the subdirectory's name with a dot";
         Some(note(message).with_hint(hint))
     }
 }

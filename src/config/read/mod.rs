@@ -97,7 +97,7 @@ pub fn read_config_with_parsers(
 }
 
 const NO_CONFIG_HINT: &str = "use `--config FILE` to specify another path, or run `steerdns demo` to try \
-                              an example without a configuration";
+                              steerdns without a configuration file";
 const NO_COMMIT_HINT: &str = "run `steerdns serve` to fetch the repository, or use \
                               `steerdns check --tree DIR` to check a working copy";
 
@@ -130,8 +130,8 @@ impl ConfigReader<'_> {
                 );
                 self.report_file_error(
                     message,
-                    "if the server was started with a `[git]` section, restart the server to stop \
-         using the repository",
+                    "if you removed the `[git]` section while the server was running, restart the server to \
+                     apply the change",
                 );
                 return None;
             }
@@ -335,8 +335,8 @@ impl ConfigReader<'_> {
                     let is_token = server.access.tokens.iter().any(|token| token.file.value == path.value);
                     if let Some(diagnostic) = self.diagnostics.last_mut().filter(|_| is_token) {
                         diagnostic.hint = Some(
-                            "deleting a token file does not revoke the token; also remove the token's \
-         entry from steerdns.toml"
+                            "deleting a token file does not revoke the token; to revoke it, remove its entry \
+                             from steerdns.toml"
                                 .into(),
                         );
                     }

@@ -127,9 +127,11 @@ pub(crate) fn parse_cookie_secrets(bytes: &[u8]) -> Result<Vec<[u8; COOKIE_SECRE
         }
     }
     match secrets.len() {
-        0 => Err("contains no secret; add one secret of 32 hexadecimal digits per line, such as the output \
-                  of `openssl rand -hex 16`"
-            .into()),
+        0 => Err(
+            "contains no secret; generate one with `openssl rand -hex 16` and add it to the file on its own \
+                  line"
+                .into(),
+        ),
         count if count > COOKIE_SECRETS_MAX => {
             Err(format!("contains {count} secrets, but the maximum is {COOKIE_SECRETS_MAX}"))
         }

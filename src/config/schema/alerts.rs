@@ -12,13 +12,14 @@ pub(super) static ALERT: TableSchema = TableSchema::new(&[
         "hold",
         Duration("0s", "1h"),
         "30s",
-        "Time a condition must persist before its alert fires. Increase this if brief problems cause noise.",
+        "How long a condition must persist before its alert fires. Increase this if brief problems cause too \
+         many alerts.",
     ),
     optional_key(
         "resolve_after",
         Duration("0s", "1d"),
         "60s",
-        "Time a condition must be absent before its alert resolves. Increase this if alerts flap.",
+        "How long a condition must be absent before its alert resolves. Increase this if alerts flap.",
     ),
     optional_key(
         "group_wait",
@@ -42,20 +43,21 @@ pub(super) static ALERT: TableSchema = TableSchema::new(&[
         "measurements_age",
         Duration("1h", "3650d"),
         "3d",
-        "Alert if the newest measurement in a dated RTT table is older than this.",
+        "Alert if the newest measurement in an RTT table is older than this. Tables without timestamps are \
+         not checked.",
     ),
     optional_key(
         "runbook",
         Text("URL", "https://wiki.example.com/steerdns/runbook.html"),
         DEFAULT_RUNBOOK_PATH,
         "Runbook URL to include in alerts. `{{alert}}` expands to the alert name. If the URL has no \
-         placeholder, the alert name is appended in lowercase as a `#` fragment.",
+         placeholder, the lowercase alert name is appended as a URL fragment.",
     ),
     optional_key(
         "to",
         Map("oncall", &ValueType::Table(&RECEIVER)),
         "",
-        "Alert receivers, keyed by name. At most 64 are allowed.",
+        "Alert receivers, keyed by name. You can define up to 64 receivers.",
     ),
 ]);
 
@@ -86,15 +88,15 @@ static RECEIVER: TableSchema = TableSchema::new(&[
         "alerts",
         NonEmptyList(&Text("alert name", "ClusterDown")),
         "",
-        "Send only these alerts. See the [runbook](runbook.md) for their names. `SegmentsDiffer` is sent only \
-         if it is listed here.",
+        "Names of the alerts to send to this receiver. By default, all alerts except `SegmentsDiffer` are \
+         sent. The [runbook](runbook.md) lists the alert names.",
     ),
     optional_key(
         "regions",
         NonEmptyList(&Text("region", "southeast-asia")),
         "",
-        "Regions to send cluster alerts for. Global alerts, such as `AllDown`, are sent regardless of \
-         this setting.",
+        "Regions whose cluster alerts are sent to this receiver. Global alerts, such as `AllDown`, are sent \
+         regardless of this setting.",
     ),
     optional_key(
         "send_resolved",
@@ -122,21 +124,22 @@ static RECEIVER: TableSchema = TableSchema::new(&[
     required_key(
         "url",
         URL,
-        "Endpoint URL. If the URL contains a secret, replace the secret with `{{token}}` and store it in \
-         `token_file`.",
+        "Endpoint URL. If the URL contains a secret, store the secret in `token_file` and use `{{token}}` in \
+         its place.",
     )
     .for_kinds(&["alertmanager", "webhook", "slack"]),
     optional_key(
         "url",
         URL,
         "https://events.pagerduty.com/v2/enqueue",
-        "Events API URL. Change this for a compatible service, such as Flashduty.",
+        "URL of the PagerDuty Events API. Change this to use a compatible service, such as Flashduty.",
     )
     .for_kinds(&["pagerduty"]),
     required_key(
         "url",
         URL,
-        "Webhook URL of the chat bot. Replace the token or key in the URL with `{{token}}`.",
+        "Webhook URL of the chat bot. Store the bot's token or key in `token_file`, and use `{{token}}` in \
+         its place in the URL.",
     )
     .for_kinds(CHAT_BOT_KINDS)
     .with_example("\"https://oapi.dingtalk.com/robot/send?access_token={{token}}\""),
@@ -175,15 +178,16 @@ static RECEIVER: TableSchema = TableSchema::new(&[
         "mobiles",
         List(&Text("phone number", "13800000000")),
         "",
-        "Phone numbers of up to 64 group members to mention in notifications, or `@all` to mention \
-         everyone. For Feishu, use `open_ids` instead.",
+        "Phone numbers of the chat group members to mention in notifications (at most 64). Use `@all` to \
+         mention everyone. For Feishu, set `open_ids` instead.",
     )
     .for_kinds(CHAT_BOT_KINDS),
     optional_key(
         "open_ids",
         List(&Text("user ID", "ou_7d8a6e6d")),
         "",
-        "IDs of up to 64 group members to mention in notifications, or `all` to mention everyone.",
+        "IDs of the chat group members to mention in notifications (at most 64). Use `all` to mention \
+         everyone.",
     )
     .for_kinds(&["feishu"]),
     required_key(
@@ -204,7 +208,8 @@ static RECEIVER: TableSchema = TableSchema::new(&[
         "timeout",
         Duration("1s", "10m"),
         "30s",
-        "Time after which the program is killed and the notification is retried.",
+        "Maximum time that the program can run. If the program runs longer, it is killed and the \
+         notification is retried.",
     )
     .for_kinds(&["exec"]),
     optional_key(
@@ -228,7 +233,7 @@ static RECEIVER: TableSchema = TableSchema::new(&[
         ValueType::Table(&EXPECT),
         "",
         "Conditions that the response must meet for a notification to count as delivered. Set this if the \
-         service reports errors with status 200.",
+         endpoint returns HTTP status 200 even when delivery fails.",
     )
     .for_kinds(HTTP_KINDS),
     optional_key(

@@ -63,16 +63,17 @@ pub(super) static CHECK: TableSchema = TableSchema::new(&[
         "interval",
         Duration("100ms", "1h"),
         "1s",
-        "Time between regular probes. Decrease this to detect failures sooner. If `publish` is set, the \
-         default is `10s`.",
+        "Time between regular probes. Decrease this to detect failures sooner. If the health check sets \
+         `publish`, the default is `10s`.",
     )
     .for_kinds(PROBE_KINDS),
     optional_key(
         "timeout",
         Duration("50ms", "1m"),
         "2.5s",
-        "Maximum duration of a probe. The actual deadline adapts to each address's usual response time. \
-         Increase this if healthy nodes are marked suspect. If `publish` is set, the default is `3.5s`.",
+        "Upper limit for the probe timeout, which adapts to each address's usual response time. Increase \
+         this limit if healthy nodes are marked suspect. If the health check sets `publish`, the default \
+         is `3.5s`.",
     )
     .for_kinds(PROBE_KINDS),
     optional_key(
@@ -87,24 +88,24 @@ pub(super) static CHECK: TableSchema = TableSchema::new(&[
         "rise",
         Integer(1, 100),
         "5",
-        "Number of consecutive successful probes before a node is marked up. If `publish` is set, the \
-         default is 2.",
+        "Number of consecutive successful probes before a node is marked up. If the health check sets \
+         `publish`, the default is 2.",
     )
     .for_kinds(PROBE_KINDS),
     optional_key(
         "hold_down",
         Duration("0s", "1d"),
         "30s",
-        "Time a node stays down if it fails again soon after recovering. The time doubles with each flap. \
-         Increase this if nodes flap under load, or set it to `0s` to disable hold-down.",
+        "How long a node stays down after a flap (a failure soon after a recovery). The time doubles with \
+         each additional flap. Increase this if nodes flap under load. `0s` disables hold-down.",
     )
     .for_kinds(PROBE_KINDS),
     optional_key(
         "hold_down_max",
         Duration("0s", "1d"),
         "10m",
-        "Maximum hold-down time. If a node fails again within this time after recovering, the failure \
-         counts as a flap.",
+        "Maximum time that a flapping node stays down because of `hold_down`. This value is also the flap \
+         detection window: a failure within this time after a recovery counts as a flap.",
     )
     .for_kinds(PROBE_KINDS),
     required_key(
@@ -146,8 +147,8 @@ pub(super) static CHECK: TableSchema = TableSchema::new(&[
         "sni",
         HOST,
         "",
-        "TLS server name, which the certificate must match. Defaults to `host`, or to the node's address \
-         if `host` is not set.",
+        "Server name to send in the TLS handshake (SNI). The server's certificate must match this name. \
+         Defaults to `host`, or to the node's address if `host` is not set.",
     )
     .for_kinds(TLS_KINDS),
     optional_key("verify", Boolean, "true", "Require a valid server certificate.").for_kinds(TLS_KINDS),
@@ -170,22 +171,22 @@ pub(super) static CHECK: TableSchema = TableSchema::new(&[
         "client_certificate",
         Text("path", "probe.pem"),
         "",
-        "PEM client certificate, followed by its chain.",
+        "PEM file containing the client certificate, followed by its chain.",
     )
     .for_kinds(TLS_KINDS),
     optional_key(
         "client_key",
         Secret("path", "probe.key"),
         "",
-        "Unencrypted PEM private key for the client certificate. By default, the key is read from the \
-         `client_certificate` file.",
+        "PEM file containing the unencrypted private key for the client certificate. By default, the key is \
+         read from the `client_certificate` file.",
     )
     .for_kinds(TLS_KINDS),
     optional_key(
         "alpn",
         NonEmptyList(&Text("protocol", "h2")),
         "",
-        "ALPN protocols to offer. The server must select one.",
+        "ALPN protocols to offer. The probe fails unless the server selects one of them.",
     )
     .for_kinds(&["tls"]),
     optional_key(
@@ -214,8 +215,9 @@ pub(super) static CHECK: TableSchema = TableSchema::new(&[
         "publish",
         Secret("stream name", "probe"),
         "",
-        "Stream to publish a test frame to. A unique suffix is appended to the stream name, ahead of any \
-         query string. Use this to detect servers that accept connections but reject streams.",
+        "Name of the stream to which the probe publishes a test frame. Set this to detect servers that \
+         accept connections but reject streams. A unique suffix is added to the name, before any query \
+         string.",
     )
     .for_kinds(&["rtmp", "rtmps", "srt"]),
     optional_key(
@@ -243,7 +245,7 @@ pub(super) static CHECK: TableSchema = TableSchema::new(&[
         "live",
         Boolean,
         "true",
-        "Whether to require that the playlist keeps receiving new segments.",
+        "Whether the probe fails if the playlist stops receiving new segments.",
     )
     .for_kinds(&["hls"]),
     optional_key(
@@ -288,7 +290,8 @@ pub(super) static CHECK: TableSchema = TableSchema::new(&[
         "streamid",
         STREAM,
         "",
-        "Stream ID to request. If `publish` is set, `${STREAM}` expands to the probe's stream name.",
+        "Stream ID to send to the server. If `publish` is set, `${STREAM}` in the ID expands to the name of \
+         the published test stream.",
     )
     .for_kinds(&["srt"]),
     optional_key("passphrase_file", SECRET_FILE, "", "File containing the stream encryption passphrase.")
@@ -331,7 +334,8 @@ pub(super) static CHECK: TableSchema = TableSchema::new(&[
     required_key(
         "command",
         NonEmptyList(&Secret("argument", "/usr/local/bin/probe")),
-        "Absolute path and arguments of a Nagios-style plugin. `${TARGET}` expands to the probed address.",
+        "Absolute path of a Nagios-style plugin, followed by its arguments. `${TARGET}` expands to the \
+         probed address.",
     )
     .for_kinds(&["exec"])
     .with_example(r#"["/usr/lib/nagios/plugins/check_tcp", "-H", "${TARGET}"]"#),
@@ -339,7 +343,7 @@ pub(super) static CHECK: TableSchema = TableSchema::new(&[
         "load",
         Text("label", "load"),
         "load",
-        "Label of the performance data value that reports the node's load.",
+        "Label that identifies the node's load in the plugin's performance data.",
     )
     .for_kinds(&["exec"]),
     optional_key(
@@ -391,14 +395,14 @@ static LOAD: TableSchema = TableSchema::new(&[
         "json",
         &["prometheus"],
         Text("JSON pointer", "/network/outBps"),
-        "JSON pointer to the load value in the response body. Use `*` as a path segment to average the \
-         values of all elements at that level.",
+        "JSON pointer to the load value in the response body. Use `*` as a path segment to match every \
+         element at that level. The matching values are averaged.",
     ),
     required_key_unless(
         "prometheus",
         &["json"],
         Text("metric", "node_load1"),
-        "Time series that reports the node's load, for responses in the Prometheus text format.",
+        "Time series that reports the node's load. The response must be in the Prometheus text format.",
     ),
     required_key(
         "max",
@@ -406,7 +410,7 @@ static LOAD: TableSchema = TableSchema::new(&[
         "Load value at which a node is considered fully loaded.",
     )
     .with_example("9e9"),
-    optional_key("rate", Boolean, "false", "Treat the value as a counter and use its per-second rate."),
+    optional_key("rate", Boolean, "false", "Treat the load value as a counter and use its per-second rate."),
     optional_key(
         "clients",
         Boolean,
@@ -418,7 +422,7 @@ static LOAD: TableSchema = TableSchema::new(&[
         "baseline",
         Integer(0, 1_000_000),
         "0",
-        "Value that a node reports when it has no clients. This key applies only if `clients` is `true`. \
-         Set it to 1 if the node counts the health check's own connection.",
+        "Client count that a node reports when it is idle. Set this to 1 if the node counts the health \
+         check's connection as a client. This key applies only if `clients` is `true`.",
     ),
 ]);

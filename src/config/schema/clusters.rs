@@ -17,7 +17,7 @@ pub(super) static ROOT: TableSchema = TableSchema::new(&[
         "cluster",
         Map("sin", &ValueType::Table(&CLUSTER)),
         "",
-        "Cluster definitions, keyed by name. A cluster is either a site with nodes or a CDN.",
+        "Cluster definitions, keyed by name. A cluster is either a CDN or a group of nodes at one site.",
     ),
     optional_key(
         "policy",
@@ -55,15 +55,15 @@ static CLUSTER: TableSchema = TableSchema::new(&[
         "place",
         &["target"],
         LOCATION,
-        "Location of the cluster. A cluster that has a `target` but no location is ranked last. See \
-         [GeoIP](geoip.md).",
+        "Location of the cluster. A CDN cluster (one that sets `target`) is ranked last if it has no \
+         location. See [GeoIP](geoip.md).",
     ),
     optional_key(
         "target",
         Text("hostname", "play.cdn-a.example.net"),
         "",
-        "Hostname of a CDN. Set this instead of defining nodes. Any service that can select this cluster \
-         answers with a CNAME record. See [CDNs](routing.md).",
+        "Hostname of a CDN. Set this instead of defining nodes. If a service can select this cluster, the \
+         service answers queries with a CNAME record. See [CDNs](routing.md).",
     ),
     optional_key(
         "region",
@@ -89,23 +89,23 @@ static CLUSTER: TableSchema = TableSchema::new(&[
         "min_nodes",
         Integer(1, FAMILY_ADDRESSES_MAX as i64),
         "1",
-        "Minimum number of healthy nodes. If fewer nodes are healthy, clients fail over to another \
-         cluster. Increase this if the remaining nodes become overloaded during a partial outage.",
+        "Minimum number of healthy nodes that the cluster needs. With fewer healthy nodes, clients fail over \
+         to another cluster. Increase the minimum if partial outages overload the remaining nodes.",
     ),
     optional_key(
         "ramp",
         Duration("0s", "1h"),
         "0s",
-        "Duration of the slow start, during which traffic gradually returns to recovered nodes. Increase \
-         this if cold caches cause a recovered cluster to fail again.",
+        "Length of the slow-start period, during which traffic gradually returns to recovered nodes. \
+         Increase this if cold caches cause a recovered cluster to fail again.",
     ),
     optional_key(
         "failback",
         Enum(&["auto", "manual"]),
         "auto",
         "How clients return to the cluster after it recovers from a failure. With `auto`, they return \
-         automatically. With `manual`, they return only after you run `steerdns clear`, which is useful \
-         for unstable sites.",
+         automatically. With `manual`, they return only after you run `steerdns clear`. Use `manual` for \
+         unstable sites.",
     ),
     optional_key(
         "override",
@@ -139,8 +139,8 @@ static NODE: TableSchema = TableSchema::new(&[
         "weight",
         Integer(1, WEIGHT_MAX as i64),
         "1",
-        "Relative weight of the node. The cluster's clients are distributed across its nodes in \
-         proportion to their weights.",
+        "Relative weight of the node. Each node receives a share of the cluster's clients in proportion to \
+         its weight.",
     ),
     optional_key(
         "probe",
@@ -150,9 +150,9 @@ static NODE: TableSchema = TableSchema::new(&[
         ]),
         "",
         "Addresses to probe instead of the node's `addresses`. List one probe address for each node \
-         address, in the same order. If you include a port, all health checks use that port. To use a \
-         different port for each health check, use a table such as `{ web = \"10.0.0.11:8080\", ingest = \
-         \"10.0.0.11:1936\" }`.",
+         address, in the same order. If a probe address includes a port, all health checks use that port. \
+         To use a different port for each health check, specify a table keyed by health check name, for \
+         example `{ web = \"10.0.0.11:8080\", ingest = \"10.0.0.11:1936\" }`.",
     ),
     optional_key(
         "override",
@@ -166,13 +166,13 @@ static OVERRIDE: TableSchema = TableSchema::new(&[
     required_key(
         "verdict",
         Enum(&["drain", "down", "up"]),
-        "Type of override. `drain` removes the nodes from rotation. `down` and `up` force their health \
-         status, regardless of health check results.",
+        "Type of override. `drain` removes the affected nodes from rotation. `down` and `up` force the nodes \
+         down or up, regardless of health check results.",
     ),
     required_key(
         "why",
         Text("text", "disk replaced on Friday"),
-        "Reason for the override, which is shown to other operators.",
+        "Reason for the override. The reason is shown to other operators.",
     ),
 ]);
 
@@ -188,15 +188,16 @@ static BALANCE: TableSchema = TableSchema::new(&[
         "low",
         CAPACITY_FRACTION,
         "0.8",
-        "Utilization, as a fraction of capacity, below which clients that were moved to other clusters \
-         are moved back.",
+        "Lower utilization threshold, as a fraction of capacity. When a cluster's utilization falls below \
+         this threshold, the clients that it shed are moved back to it.",
     ),
     optional_key(
         "high",
         CAPACITY_FRACTION,
         "0.95",
-        "Utilization, as a fraction of capacity, at which a cluster sheds clients to other clusters. \
-         Decrease both `low` and `high` if load rises faster than clients can be moved.",
+        "Upper utilization threshold, as a fraction of capacity. A cluster that reaches this threshold sheds \
+         clients to other clusters. Decrease both `low` and `high` if load rises faster than clients can \
+         be moved.",
     ),
     optional_key(
         "assumed",
@@ -209,16 +210,16 @@ static BALANCE: TableSchema = TableSchema::new(&[
         "hold",
         Duration("1s", "1d"),
         "60s",
-        "Minimum time before load balancing can move the same group of clients again. The value must be \
-         at least as long as `follow`. Increase this if traffic oscillates between clusters.",
+        "Minimum time before load balancing can move the same group of clients again. Increase this if \
+         traffic oscillates between clusters. The value must be greater than or equal to `follow`.",
     ),
     optional_key(
         "follow",
         Duration("1s", "1d"),
         "30s",
-        "Time for a DNS change to take effect for clients (the TTL plus the typical connection lifetime). \
-         Increase this if a cluster's utilization drops below `low` right after the cluster sheds \
-         clients.",
+        "Expected time for clients to follow a DNS change. Estimate it as the TTL plus the typical \
+         connection lifetime. Increase this if a cluster's utilization drops below `low` right after the \
+         cluster sheds clients.",
     ),
     optional_key(
         "damping",

@@ -9,44 +9,51 @@ pub(super) static HOOK: TableSchema = TableSchema::new(&[
     required_key(
         "kind",
         Enum(&["webhook", "exec"]),
-        "Hook type: send an HTTP POST request, or run a program.",
+        "Hook type. `webhook` sends an HTTP POST request, and `exec` runs a program.",
     ),
     optional_key(
         "causes",
         NonEmptyList(&Enum(&enum_keywords(&EvictionCause::ALL))),
         "",
-        "Evict only for these causes: `drain` for drained nodes, and `down` for nodes that fail their health \
-         checks or are forced down. Defaults to both.",
+        "Causes that trigger an eviction. `drain` applies to drained nodes, and `down` applies to nodes that \
+         fail their health checks or are forced down. Defaults to both causes.",
     ),
     optional_key(
         "clusters",
         NonEmptyList(&Text("cluster", "sin")),
         "",
-        "Evict only the nodes of these clusters. Defaults to all clusters.",
+        "Clusters that the hook applies to. Defaults to all clusters.",
     ),
     optional_key(
         "services",
         NonEmptyList(&Text("full service name", "play.live.example.com")),
         "",
-        "Services for which a node must be out of rotation. Defaults to all services that use the node. Set \
-         this if the services of a node have different health checks.",
+        "Services to consider when deciding whether a node is out of rotation and can be evicted. Defaults \
+         to all services that use the node. Set this if those services have different health checks.",
     ),
     optional_key(
         "delay",
         Duration("0s", "1h"),
         "1s",
-        "Additional wait after the longest TTL of the node's services. Increase this if clients cache DNS \
-         responses for longer, or to let them leave a drained node on their own.",
+        "Extra time to wait before an eviction, in addition to the longest TTL of the node's services. \
+         Increase this if clients cache DNS responses beyond the TTL or need more time to leave a drained \
+         node on their own.",
     ),
     optional_key(
         "max_per_minute",
         Integer(1, 1000),
         "10",
-        "Maximum number of nodes that the hook evicts per minute, across the fleet. Further evictions wait.",
+        "Maximum number of evictions that the hook performs per minute across the fleet. Evictions over this \
+         limit are postponed.",
     ),
-    required_key("url", URL, "Endpoint URL. Use `{{token}}` in place of a secret.")
-        .for_kinds(&["webhook"])
-        .with_example("\"https://ops.example.com/evict\""),
+    required_key(
+        "url",
+        URL,
+        "Endpoint URL. If the URL contains a secret, store the secret in `token_file` and use `{{token}}` in \
+         its place.",
+    )
+    .for_kinds(&["webhook"])
+    .with_example("\"https://ops.example.com/evict\""),
     optional_key(
         "headers",
         Map("X-Api-Key", &Secret("text", "value")),
@@ -94,7 +101,8 @@ pub(super) static HOOK: TableSchema = TableSchema::new(&[
         "timeout",
         Duration("1s", "10m"),
         "30s",
-        "Time after which the program is killed and the attempt fails.",
+        "Maximum time that the program can run. If the program runs longer, it is killed and the eviction \
+         attempt fails.",
     )
     .for_kinds(&["exec"]),
     optional_key(
@@ -108,6 +116,7 @@ pub(super) static HOOK: TableSchema = TableSchema::new(&[
         "expect",
         ValueType::Table(&EXPECT),
         "",
-        "Response or program output that confirms the eviction.",
+        "Conditions that the HTTP response or program output must meet for an eviction to count as \
+         successful.",
     ),
 ]);

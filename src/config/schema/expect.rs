@@ -41,7 +41,7 @@ static EXPECT: TableSchema = TableSchema::new(&[
         &["addresses"],
         NonEmptyList(&Text("cluster or region", "sin")),
         "Clusters or regions that are expected to serve the client. The answer must contain healthy nodes \
-         from one of them.",
+         from one of the listed clusters or regions.",
     ),
     required_key_unless(
         "addresses",

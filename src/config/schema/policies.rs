@@ -12,8 +12,8 @@ pub(crate) static POLICY: TableSchema = TableSchema::new(&[
         NonEmptyList(&CLUSTER),
         "",
         "Clusters that the policy can select. Defaults to all clusters that have nodes, plus any CDNs \
-         listed in a rule or in `share`. In a service that also sets `policy`, this key restricts that \
-         policy to the listed clusters.",
+         listed in a rule or in `share`. If a service sets both `policy` and `clusters`, the service \
+         follows the named policy but uses only the clusters in this list.",
     ),
     optional_key(
         "rule",
@@ -63,8 +63,8 @@ pub(crate) static POLICY: TableSchema = TableSchema::new(&[
         "quality",
         ValueType::Table(&QUALITY),
         "",
-        "Settings for lowering the rank of clusters whose network path is performing worse than usual. \
-         This feature is disabled by default. Use `{}` to enable it with the default settings.",
+        "Settings for demoting a cluster when the network path to it performs worse than usual. Demotion is \
+         disabled by default. Set this key to `{}` to enable it with the default settings.",
     ),
 ]);
 
@@ -80,7 +80,8 @@ static RULE: TableSchema = TableSchema::new(&[
         ValueType::Table(&FROM),
         "",
         "Criteria that select the clients for this rule. A client must match every key that is set. If a \
-         key lists several values, any one of them can match. By default, the rule matches all clients.",
+         key lists several values, the client must match at least one of them. By default, the rule \
+         matches all clients.",
     ),
     required_key_unless(
         "prefer",
@@ -93,8 +94,8 @@ static RULE: TableSchema = TableSchema::new(&[
         "only",
         &["prefer", "share"],
         ORDER,
-        "Clusters or regions that matching clients are restricted to, in order of preference. Clusters in \
-         a nested list are ranked by distance.",
+        "Clusters or regions that can serve the matching clients, in order of preference. No other clusters \
+         are used. Clusters grouped in a nested list are ranked by distance.",
     ),
     required_key_unless(
         "share",
@@ -139,8 +140,9 @@ const PREFIX: KeySchema = optional_key(
     "prefix",
     NonEmptyList(&Text("network", "192.0.2.0/24")),
     "",
-    "Client networks to match. Prefixes longer than /24 (IPv4) or /56 (IPv6) can be matched exactly \
-         only for queries without an EDNS Client Subnet option.",
+    "Client networks to match. Queries with the EDNS Client Subnet option are matched at a \
+         granularity of /24 (IPv4) or /56 (IPv6). Only queries without that option can match a \
+         longer prefix exactly.",
 );
 const PREFIX_FILE: KeySchema = optional_key(
     "prefix_file",
@@ -155,7 +157,7 @@ static SPREAD: TableSchema = TableSchema::new(&[
         Integer(1, 24),
         "16",
         "Prefix length used to group IPv4 clients. Clients in the same group are sent to the same nodes. \
-         Increase this if a single large network overloads a node.",
+         Use a longer prefix if a single large network overloads a node.",
     ),
     optional_key(
         "ipv6",
@@ -170,14 +172,14 @@ static QUALITY: TableSchema = TableSchema::new(&[
         "weight",
         Number(0.01, 10.0, &[]),
         "1",
-        "Ranking penalty, in milliseconds, for each millisecond of extra latency on the network path to a \
-         cluster.",
+        "Weight of extra latency in the cluster ranking. For each millisecond of extra latency on the \
+         network path to a cluster, this many milliseconds are added to the RTT used to rank the cluster.",
     ),
     optional_key(
         "tolerate_ms",
         Number(0.0, 1000.0, &[]),
         "10",
-        "Amount of extra latency, in milliseconds, that is tolerated without a penalty. Increase this if \
-         jitter causes clients to move between clusters.",
+        "Number of milliseconds by which latency can exceed its usual value without affecting a cluster's \
+         rank. Increase this if jitter causes clients to move between clusters.",
     ),
 ]);

@@ -62,8 +62,8 @@ pub(super) static ROOT: TableSchema = TableSchema::new(&[
         "minimal_responses",
         Boolean,
         "false",
-        "Whether to omit optional records from responses. Enabling this reduces the potential for \
-         amplification attacks, but resolvers may need extra round trips.",
+        "Whether to omit optional records from responses. Omitting them reduces the potential for \
+         amplification attacks, but resolvers may need to send additional queries.",
     ),
     optional_key("udp", ValueType::Table(&UDP), "", "Settings for DNS over UDP."),
     optional_key("tcp", ValueType::Table(&TCP), "", "Settings for DNS over TCP (RFC 7766)."),
@@ -124,7 +124,7 @@ pub(super) static ROOT: TableSchema = TableSchema::new(&[
         "health",
         ValueType::Table(&HEALTH),
         "",
-        "Settings for detecting network isolation and for resolving the hostnames of probe targets. See \
+        "Settings for network isolation detection and for the DNS resolution of probe targets. See \
          [Health checks](health.md).",
     ),
     optional_key(
@@ -153,8 +153,8 @@ pub(super) static ROOT: TableSchema = TableSchema::new(&[
         "evict",
         Map("edges", &ValueType::Table(&eviction::HOOK)),
         "",
-        "Hooks that disconnect the clients of drained or failed nodes, keyed by name. At most 64 are \
-         allowed. See [Maintenance](maintenance.md).",
+        "Named hooks that disconnect clients from drained or failed nodes. You can define up to 64 hooks. \
+         See [Maintenance](maintenance.md).",
     ),
 ]);
 
@@ -223,7 +223,7 @@ static UDP: TableSchema = TableSchema::new(&[
         Integer(0, 1024),
         "0",
         "Number of worker threads for each listen address. Set this to 0 to use one thread per CPU core. \
-         The `xdp` engine starts an additional thread for each receive queue.",
+         The `xdp` engine also starts one thread for each receive queue of the network interface.",
     ),
     optional_key(
         "engine",
@@ -271,8 +271,8 @@ static HTTPS: TableSchema = TableSchema::new(&[
         "listen",
         List(&Text("address:port", "0.0.0.0:443")),
         "[]",
-        "Addresses to listen on for HTTPS. If `certificate` is not set, these addresses serve plain HTTP, \
-         which is intended for use behind a proxy.",
+        "Addresses to listen on for HTTPS. If `certificate` is not set, the server accepts plain HTTP on \
+         these addresses and should run behind a TLS-terminating proxy.",
     ),
     optional_key(
         "dot_listen",
@@ -311,9 +311,9 @@ static HTTPS: TableSchema = TableSchema::new(&[
         "client_header",
         Enum(&enum_keywords(&ClientHeader::ALL)),
         "",
-        "HTTP header from which to read the client's address. Choose the header that your proxy sets, \
-         because clients can forge any other header. By default, both supported headers are accepted. If \
-         the two headers conflict, address-based permissions are not granted to the request.",
+        "HTTP header that contains the client's address. Choose the header that your proxy sets, because \
+         clients can forge the other one. By default, both `Forwarded` and `X-Forwarded-For` are \
+         accepted, and a request in which they disagree is denied any access that depends on its address.",
     ),
     optional_key("idle", Duration("1s", "1h"), "60s", "Time after which an idle connection is closed."),
     optional_key(
@@ -321,22 +321,23 @@ static HTTPS: TableSchema = TableSchema::new(&[
         Integer(1, 65_535),
         "256",
         "Maximum number of connections per client. The value must not exceed `connections`. Increase this \
-         if many clients share an address, such as behind carrier-grade NAT.",
+         limit if many clients share one address, as they do behind carrier-grade NAT.",
     ),
     optional_key(
         "connections",
         Integer(1, 1_000_000),
         "4096",
-        "Maximum total number of TLS connections. The same limit applies separately to each `doq_listen` \
-         address. When the limit is reached, a new TLS connection replaces the one that has been idle the \
-         longest, and new QUIC connections are rejected. Plan for one connection per video player.",
+        "Maximum number of TLS connections. At the limit, a new connection replaces the one that has been \
+         idle the longest. This value also limits the number of QUIC connections on each `doq_listen` \
+         address, where excess connections are rejected. Allow one connection per video player.",
     ),
     optional_key(
         "ttl",
         Duration("1s", "1d"),
         "20s",
-        "Maximum TTL of Content Steering manifests. If a service has a lower `ttl`, that value is used \
-         instead. A manifest that keeps a new player on its own pathway lasts at least 10 seconds.",
+        "Maximum TTL of Content Steering manifests. If a service has a lower `ttl`, its manifests use the \
+         lower value. As an exception, the first manifest sent to an HLS player has a TTL of at least 10 \
+         seconds.",
     ),
     optional_key(
         "drain",
@@ -376,9 +377,9 @@ static GEOIP: TableSchema = TableSchema::new(&[
         "builtin",
         Enum(&enum_keywords(&BuiltinTable::ALL)),
         "countries",
-        "Built-in geolocation table to use. The `regions` table (recommended) distinguishes regions \
-         within a country and fills in data that is missing from `databases`. The `countries` table has \
-         one location per country and is used only if `databases` is empty.",
+        "Built-in geolocation table to use. The `regions` table (recommended) distinguishes regions within \
+         a country and supplies any data that your GeoIP databases lack. The `countries` table has one \
+         location per country and is used only if no GeoIP databases are configured.",
     ),
     optional_key(
         "databases",
@@ -417,9 +418,9 @@ static RRL: TableSchema = TableSchema::new(&[
         "slip",
         Integer(0, 100),
         "2",
-        "How often to send a truncated response instead of dropping a rate-limited one, so that \
-         legitimate clients can retry over TCP. For example, 2 truncates every second response. Set this \
-         to 0 to drop all rate-limited responses.",
+        "How often a rate-limited response is truncated instead of dropped. Truncation lets legitimate \
+         clients retry over TCP. For example, a value of 2 truncates every second rate-limited response, \
+         and 0 drops them all.",
     ),
     optional_key("ipv4", Integer(1, 32), "24", "Prefix length used to group IPv4 clients for rate limiting."),
     optional_key("ipv6", Integer(1, 64), "56", "Prefix length used to group IPv6 clients for rate limiting."),
@@ -437,9 +438,10 @@ static COOKIES: TableSchema = TableSchema::new(&[
         "secret_file",
         Text("path", "cookies"),
         "",
-        "Path to a file of cookie secrets, with one secret of 32 hexadecimal digits per line. The first \
-         secret is used to generate cookies, and all secrets are used to validate them. By default, the \
-         server generates its own secret. Servers that share an IP address must use the same secret.",
+        "Path to a file that contains the DNS cookie secrets, one per line. Each secret consists of 32 \
+         hexadecimal digits. Cookies are generated with the first secret and validated against all of \
+         them. By default, the server generates its own secret. Servers that share an IP address must use \
+         the same secret.",
     ),
 ]);
 
@@ -448,8 +450,8 @@ static KEY: TableSchema = TableSchema::new(&[
         "algorithm",
         Enum(&enum_keywords(&TsigAlgorithm::ALL)),
         "hmac-sha256",
-        "HMAC algorithm of the TSIG key. If `secret_file` specifies an algorithm, that algorithm is the \
-         default.",
+        "HMAC algorithm of the TSIG key. If the file in `secret_file` specifies an algorithm, it overrides \
+         the default.",
     ),
     required_key_unless(
         "secret_file",
@@ -478,8 +480,8 @@ pub(super) static TRANSFER: TableSchema = TableSchema::new(&[
         "notify",
         List(&AnyOf(&[SECONDARY, ValueType::Table(&NOTIFY_TARGET)])),
         "[]",
-        "Secondaries that receive a NOTIFY message when a zone changes. To sign the messages, use a table \
-         with `address` and `key`.",
+        "Secondaries to send a NOTIFY message to when a zone changes. To sign the messages with TSIG, \
+         specify the secondary as a table with `address` and `key`.",
     ),
     optional_key(
         "strict_tls",
@@ -539,8 +541,7 @@ static ADMIN: TableSchema = TableSchema::new(&[
         "push_token_file",
         Text("path", "push.token"),
         "",
-        "Path to a file that contains the token for load reporting. Nodes send this token when they \
-         report their load.",
+        "Path to a file containing the token that nodes use to authenticate their load reports.",
     ),
 ]);
 
@@ -559,23 +560,22 @@ static HEALTH: TableSchema = TableSchema::new(&[
         "canaries",
         NonEmptyList(&Text("address:port", "9.9.9.9:53")),
         "",
-        "Reliable third-party TCP endpoints that are probed to detect whether this nameserver is isolated \
-         from the network. You can list up to 16 endpoints. Choose endpoints on several different \
-         networks.",
+        "Reliable third-party TCP endpoints that this nameserver probes to detect network isolation. List \
+         up to 16 endpoints, spread across several networks.",
     ),
     optional_key(
         "distrust",
         Number(0.0, 1.0, &[1.0]),
         "0.5",
-        "Threshold for detecting network isolation, as a fraction of all probe targets. If the fraction \
-         of failing targets exceeds this value and most canaries are also failing, the nameserver assumes \
-         that it is isolated and stops updating the health status of nodes.",
+        "Threshold for detecting network isolation. If more than this fraction of probe targets is failing \
+         and most canaries are also unreachable, the nameserver considers itself isolated and stops \
+         updating the health status of nodes.",
     ),
     optional_key(
         "resolvers",
         NonEmptyList(&Text("address:port", "127.0.0.1:53")),
         "",
-        "DNS resolvers used to look up the `target` hostnames of clusters. Defaults to the system \
+        "DNS resolvers used to look up the hostname in a cluster's `target` setting. Defaults to the system \
          resolvers.",
     ),
 ]);
@@ -639,8 +639,7 @@ static FLEET: TableSchema = TableSchema::new(&[
     required_key(
         "name",
         Text("DNS label", "ns1"),
-        "Name of this nameserver in the fleet. It must match the name in the nameserver's fleet \
-         certificate.",
+        "Name of this nameserver in the fleet. The name must match the one in its fleet certificate.",
     ),
     optional_key(
         "region",

@@ -17,22 +17,22 @@ pub(super) static ROOT: TableSchema = TableSchema::new(&[
         "policy",
         Map("everywhere", &ValueType::Table(&POLICY)),
         "",
-        "Routing policies that are available only in this zone, keyed by name. The names must differ from \
-         those of the policies in clusters.toml.",
+        "Routing policies that are available only in this zone, keyed by name. A name must not already be \
+         used by a policy in clusters.toml.",
     ),
     optional_key(
         "expose",
         AnyOf(&[EXPOSED_NAMES, ValueType::Table(&EXPOSE)]),
         "",
-        "Publishes a hostname for each cluster and, optionally, for each node. See [Zones](zones.md).",
+        "Whether to publish hostnames for clusters only, or for both clusters and nodes. By default, no \
+         such hostnames are published. See [Zones](zones.md).",
     ),
     optional_key(
         "export",
         Enum(&["plan", "health"]),
         "plan",
-        "How steered records are exported in zone transfers. `plan` exports the records as if all \
-             nodes were up. `health` exports the records based on the current health status of the \
-             nodes.",
+        "How steered records are exported in zone transfers. With `plan`, the records are exported as if \
+         all nodes were up. With `health`, they reflect the current health status of the nodes.",
     ),
     optional_key(
         "dnssec",
@@ -66,8 +66,8 @@ static DYNAMIC: TableSchema = TableSchema::new(&[
         "keys",
         NonEmptyList(&TSIG_KEY_NAME),
         "",
-        "TSIG keys that can update ordinary (non-steered) records. Any of these keys can modify \
-             records that were added with another key in this list.",
+        "TSIG keys that can update ordinary (non-steered) records. A record added with one of these keys \
+         can be modified with any of the others.",
     ),
     optional_key(
         "from",
@@ -80,23 +80,23 @@ static DYNAMIC: TableSchema = TableSchema::new(&[
         "networks",
         NonEmptyList(&NETWORK),
         "",
-        "Networks that contain the addresses that clusters are allowed to register. A load balancer's \
-         private addresses are probed only if they are in these networks. If `from` is set, either \
-         `networks` or `load_balancers` is required.",
+        "Networks in which clusters are allowed to register addresses. This list also restricts which \
+         private load balancer addresses are probed. If `from` is set, either `networks` or \
+         `load_balancers` is required.",
     ),
     optional_key(
         "load_balancers",
         NonEmptyList(&Text("domain", "elb.amazonaws.com")),
         "",
-        "Domains of cloud load balancers. If a cluster registers a CNAME that points into one of these \
-         domains, steerdns resolves and probes the load balancer and steers clients to it.",
+        "Domains of cloud load balancers. If a cluster registers a CNAME whose target is in one of these \
+         domains, steerdns resolves the target, probes its addresses and steers clients to them.",
     ),
     optional_key(
         "max_records",
         Integer(1, 1_000_000),
         "200000",
-        "Maximum number of records that each cluster can register. Records added with the TSIG \
-             keys in `keys` are counted together and have the same limit.",
+        "Maximum number of records that each cluster can register. The same limit applies to the total \
+         number of records added with the TSIG keys listed in `keys`.",
     ),
     optional_key(
         "service",
@@ -118,40 +118,42 @@ static NAME_PATTERN: TableSchema = TableSchema::new(&[
         "check",
         Text("check", "ingress"),
         "",
-        "Health check used to probe each matching name separately. The name is sent in the HTTP `Host` \
-         header and in TLS SNI. By default, all names share the probes configured in `[dynamic.service]`.",
+        "Health check to run separately for each name that matches this entry. Each probe sends the name \
+         in the HTTP `Host` header and in TLS SNI. By default, all names share the health check \
+         configured in `[dynamic.service]`.",
     ),
     optional_key(
         "policy",
         Text("policy", "everywhere"),
         "",
-        "Routing policy for the matching names. Defaults to the `policy` in `[dynamic.service]`.",
+        "Routing policy for names that match this entry. Defaults to the `policy` in `[dynamic.service]`.",
     ),
     optional_key(
         "clusters",
         NonEmptyList(&CLUSTER),
         "",
-        "Clusters that can serve the matching names. Defaults to all clusters listed in the `from` \
-         setting of `[dynamic]`.",
+        "Clusters allowed to serve names that match this entry. Defaults to all clusters listed in \
+         `dynamic.from`.",
     ),
     optional_key(
         "ttl",
         TTL,
         "",
-        "TTL of steered answers for the matching names. Defaults to the `ttl` in `[dynamic.service]`.",
+        "TTL of steered answers for names that match this entry. Defaults to the `ttl` in \
+         `[dynamic.service]`.",
     ),
     optional_key(
         "detect_within",
         TTL,
         "",
-        "Maximum acceptable time to detect a failure for the matching names. Defaults to the \
+        "Maximum acceptable failure detection time for names that match this entry. Defaults to the \
          `detect_within` setting in `[dynamic.service]`.",
     ),
     optional_key(
         "ipv6",
         Enum(&["far", "off"]),
         "",
-        "How to answer AAAA queries for the matching names. Defaults to the `ipv6` setting in \
+        "How to answer AAAA queries for names that match this entry. Defaults to the `ipv6` setting in \
          `[dynamic.service]`.",
     ),
 ]);
@@ -161,8 +163,8 @@ static DYNAMIC_SERVICE: TableSchema = TableSchema::new(&[
         "policy",
         Text("policy", "everywhere"),
         "",
-        "Routing policy for the registered names. The policy can select only the clusters listed in \
-         `from`. By default, clusters are ranked by distance.",
+        "Routing policy for the names that clusters register. The policy can select only clusters listed in \
+         `dynamic.from`. By default, clusters are ranked by distance.",
     ),
     optional_key(
         "check",
@@ -196,16 +198,17 @@ static DYNAMIC_SERVICE: TableSchema = TableSchema::new(&[
         "ipv6",
         Enum(&["far", "off"]),
         "",
-        "How to answer AAAA queries. `far` answers from the nearest cluster that has an IPv6 \
-             address. `off` accepts AAAA records in updates but does not serve them. Defaults to \
-             `far`. If this key is omitted, `steerdns status` also lists the names that have IPv6 \
-             addresses in some clusters but not in others.",
+        "How to answer AAAA queries. With `far` (the default), the answer comes from the nearest cluster \
+         that has an IPv6 address. With `off`, AAAA records are accepted in updates but are not served. \
+         Unless you set this key explicitly, `steerdns status` reports names that have IPv6 addresses in \
+         only some of their clusters.",
     ),
     optional_key(
         "sticky",
         Boolean,
         "false",
-        "Whether a resolver that does not send EDNS Client Subnet always receives the same addresses.",
+        "Whether to return a consistent set of addresses to each resolver that does not send EDNS Client \
+         Subnet.",
     ),
     optional_key(
         "failback",
@@ -320,36 +323,35 @@ static SERVICE: TableSchema = TableSchema {
             "spread_answers",
             Integer(1, 8),
             "1",
-            "Number of clusters to include in each answer. If this is greater than 1, the answer \
-             contains the best node from each of the nearest clusters, and the `answers` setting is \
-             ignored. The nearest cluster is listed first, but only clients that query steerdns \
-             directly (HTTPDNS) can rely on this order. Resolvers shuffle records, so a value of 2 \
-             sends up to half of their clients to the second cluster.",
+            "Number of clusters to include in each answer. With a value greater than 1, the answer contains \
+         the best node from each of the nearest clusters, and the `answers` setting is ignored. The \
+         nearest cluster is listed first, but only HTTPDNS clients can rely on the order, because \
+         resolvers shuffle records. For example, with a value of 2, up to half of a resolver's clients \
+         connect to the second-nearest cluster.",
         ),
         optional_key(
             "all_down",
             AnyOf(&[Enum(&["serve-all", "servfail"]), ValueType::Table(&FALLBACK)]),
             "serve-all",
-            "How to respond when all nodes are down for both IPv4 and IPv6. `serve-all` returns the \
-             addresses of the nearest cluster (fail open). `servfail` returns SERVFAIL. To send \
-             clients to a specific cluster instead, use a table with a `fallback` key.",
+            "How to respond when none of the service's IPv4 or IPv6 addresses are healthy. `serve-all` returns \
+         the addresses of the nearest cluster (fail open). `servfail` returns SERVFAIL. To send clients \
+         to a specific cluster instead, use a table with a `fallback` key.",
         ),
         optional_key(
             "ipv6",
             Enum(&["far", "off"]),
             "",
-            "How to answer AAAA queries. `far` answers from the clusters that have IPv6 addresses, even \
-             if they are farther away. `off` returns no AAAA records. This setting is required if only \
-             some of the clusters have IPv6 addresses.",
+            "How to answer AAAA queries. With `far`, answers come from clusters that have IPv6 addresses, even \
+         if an IPv4-only cluster is closer. With `off`, no AAAA records are returned. This setting is \
+         required if only some of the clusters have IPv6 addresses.",
         ),
         optional_key(
             "sticky",
             Boolean,
             "false",
-            "Whether a resolver that does not send EDNS Client Subnet always receives the same \
-             addresses. Enable this if sessions break when players resolve the name again. The order \
-             of the records still rotates, so also set `answers = 1` to keep each player on the same \
-             node.",
+            "Whether to return a consistent set of addresses to each resolver that does not send EDNS Client \
+         Subnet. Enable this if sessions break when players repeat the DNS lookup. To keep each player on \
+         the same node, also set `answers = 1`, because the order of the records still varies.",
         ),
         optional_key(
             "failback",
@@ -363,8 +365,8 @@ static SERVICE: TableSchema = TableSchema {
             "demand",
             Number(0.0, 1_000_000.0, &[0.0]),
             "1",
-            "Load that one client of this service generates, relative to clients of other services. This \
-             value is used for load balancing.",
+            "Load that one client of this service generates, relative to a client of other services. Load \
+         balancing uses this value to weight the service's traffic.",
         ),
         optional_key(
             "https",
@@ -384,8 +386,8 @@ static SERVICE: TableSchema = TableSchema {
             "srv",
             AnyOf(&[OWNER_PREFIX, NonEmptyList(&OWNER_PREFIX), ValueType::Table(&SRV)]),
             "",
-            "Names at which to serve steered SRV records (RFC 2782). To customize the records, use a \
-             table instead. This setting requires `expose = \"nodes\"`.",
+            "Names at which to serve steered SRV records (RFC 2782). To customize the records, use a table \
+         instead of a list of names. This setting requires `expose = \"nodes\"`.",
         ),
     ],
     extends: Some(&POLICY),
@@ -408,16 +410,15 @@ static EXPOSE: TableSchema = TableSchema::new(&[
         "clusters",
         Enum(&["steered", "plain"]),
         "steered",
-        "Which nodes a cluster's hostname resolves to. `steered` returns only healthy nodes, and `plain` \
+        "Which nodes to return for a cluster's hostname. `steered` returns only healthy nodes, and `plain` \
          returns all nodes.",
     ),
     optional_key(
         "check",
         Text("check", "edge"),
         "",
-        "Health check that determines which nodes a cluster's hostname resolves to. This setting \
-             applies to a cluster only if a service already probes that cluster with the same health \
-             check. All other clusters use their own `check`.",
+        "Health check that determines which nodes are returned for a cluster's hostname. If no service \
+         runs this health check on a cluster, the cluster's own `check` is used instead.",
     ),
     optional_key("ttl", TTL, "20s", "TTL of the records for cluster and node hostnames."),
 ]);

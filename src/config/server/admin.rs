@@ -42,7 +42,7 @@ pub(super) fn parse_admin(
         );
     } else if address.ip().is_unspecified() || unroutable_prefix_len(address.ip()).is_none() {
         let message = match access.read_auth_span {
-            Some(_) => format!("tokens are sent to `{address}` unencrypted and can be intercepted"),
+            Some(_) => format!("API tokens sent to `{address}` are not encrypted and can be intercepted"),
             None => {
                 format!(
                     "`/metrics` and `/status` are available without authentication to anyone who can \

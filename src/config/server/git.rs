@@ -101,7 +101,7 @@ fn parse_repository(
         authority.rsplit_once('@').is_some_and(|(user, _)| scheme != "ssh" && !user.is_empty());
     if has_credentials {
         let message = "`repository` contains a password or token, \
-                       which would be exposed in logs and to other programs";
+                       which would be visible in logs and process listings";
         let hint = "use an SSH key or a Git credential helper; see `git help credentials`";
         diagnostics.push(Diagnostic::error(value.span.clone(), message).with_hint(hint));
         return None;

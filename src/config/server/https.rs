@@ -137,8 +137,8 @@ pub(super) fn parse_https(
             } else if let Some(listener) =
                 listen.first().filter(|_| tls_listener.is_none() && proxies.is_empty())
             {
-                let message = "`proxies` is empty, so all clients will appear to come from the proxy's address; without \
-             `certificate`, this listener must run behind a TLS-terminating proxy";
+                let message = "`proxies` is empty, but a listener without `certificate` must run behind a \
+                               TLS-terminating proxy; all clients will appear to have the proxy's address";
                 let diagnostic = Diagnostic::warning(listener.span.clone(), message);
                 diagnostics.push(
                     diagnostic.with_hint("add the proxy's address, such as `proxies = [\"127.0.0.1\"]`"),

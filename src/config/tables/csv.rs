@@ -218,7 +218,7 @@ impl<'s> CsvDiagnostics<'s> {
         if accepted == 0 {
             let diagnostic = match self.skipped_lines {
                 0 => {
-                    let message = format!("`{path}` has no entries, so it has no effect");
+                    let message = format!("`{path}` has no effect because it contains no entries");
                     let diagnostic = Diagnostic::warning(self.source_span(0..0), message)
                         .with_hint("if the file was downloaded, check that the download succeeded");
                     // A blank file may be a failed download, so the server keeps the last good version. A
@@ -246,8 +246,9 @@ impl<'s> CsvDiagnostics<'s> {
         if self.warning_count > WARNINGS_MAX {
             let total = format_count(self.warning_count, "warning");
             let skipped = format_count(self.skipped_lines, "line");
-            let message =
-                format!("showing only the first {WARNINGS_MAX} of {total} for this file ({skipped} skipped)");
+            let message = format!(
+                "showing the first {WARNINGS_MAX} of {total} for this file; skipped {skipped} in total"
+            );
             let span = self.diagnostics.last().and_then(|last| last.span.clone());
             self.diagnostics.push(Diagnostic {
                 severity: Severity::Warning,

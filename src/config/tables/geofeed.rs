@@ -142,8 +142,8 @@ impl GeofeedParser<'_> {
         let (more, subnet) = (format_and_more(minority.count()), enclosing_subnet(first.prefix.address()));
         let prefix_len = subnet.prefix_len();
         let message = format!(
-            "prefix `{}`{more} is longer than /{prefix_len}, so its location takes effect only if \
-             most addresses in the enclosing /{prefix_len} are routed the same way",
+            "prefix `{}`{more} is longer than /{prefix_len} and may have no effect, because all clients in \
+             a /{prefix_len} are routed based on the majority of its addresses",
             first.prefix
         );
         let line =
@@ -176,7 +176,7 @@ impl GeofeedParser<'_> {
         if let (None, Some(field)) = (country, city.or(postal_code)) {
             self.diagnostics.warn(&field.span, || {
                 let message = format!(
-                    "`{}` is ignored because the country is missing, so `{prefix}` has an unknown location",
+                    "ignoring `{}` because the country field is empty; the location of `{prefix}` is unknown",
                     format_value(&field.text)
                 );
                 (message, None)
@@ -422,7 +422,10 @@ mod tests {
         );
         for empty in ["", "prefix,country\n", "# 192.0.2.0/24,SG\n"] {
             let diagnostics = parse_text(empty).1;
-            assert_eq!(diagnostics[0].message, "`own.csv` has no entries, so it has no effect", "{empty}");
+            assert_eq!(
+                diagnostics[0].message, "`own.csv` has no effect because it contains no entries",
+                "{empty}"
+            );
             assert_eq!((diagnostics.len(), diagnostics[0].severity), (1, Severity::Warning));
         }
     }
@@ -433,7 +436,7 @@ mod tests {
         let (geofeed, diagnostics) =
             parse_text(&format!("192.0.2.0/24,DE,,,\n{invalid_lines}198.51.100.0/24,DE,,,\n"));
         assert_eq!((geofeed.entries.len(), geofeed.skipped_lines, diagnostics.len()), (2, 1000, 101));
-        let last = "showing only the first 100 of 1000 warnings for this file (1000 lines skipped)";
+        let last = "showing the first 100 of 1000 warnings for this file; skipped 1000 lines in total";
         assert_eq!(diagnostics[100].message, last);
     }
 
@@ -444,8 +447,8 @@ mod tests {
             "1:1: `2001:db8::1/128` is longer than /64, so it takes effect only if most addresses in the \
              enclosing /64 have the same location",
             "2:17: unknown region code `US-CF` for country `US`",
-            "3:19: `Berlin` is ignored because the country is missing, so `198.51.100.0/24` has an \
-             unknown location",
+            "3:19: ignoring `Berlin` because the country field is empty; the location of `198.51.100.0/24` \
+             is unknown",
         ];
         assert_eq!(format_diagnostics(text), expected);
         let (geofeed, diagnostics) = parse_text(text);

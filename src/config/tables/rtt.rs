@@ -266,8 +266,8 @@ impl RttRowParser<'_> {
         let Some(origin) = parse_origin(&from.text) else {
             self.skip_line(line, Some(from), || {
                 let message = format!(
-                    "invalid `from` value `{}`: expected a prefix, `AS64500`, `US-CA`, `US`, `lat;lon` or \
-                     `AS64500;lat;lon`",
+                    "invalid `from` value `{}`: expected a prefix, an ASN (`AS64500`), a region (`US-CA`), \
+                     a country (`US`), `lat;lon` or `ASN;lat;lon`",
                     format_value(&from.text)
                 );
                 let hint = match from.text.split_once('/') {
@@ -318,8 +318,8 @@ impl RttRowParser<'_> {
         if let (Some(field), None) = (only_in_field, only_in) {
             self.skip_line(line, Some(field), || {
                 let message = format!(
-                    "`{ONLY_IN_COLUMN}` must be a country code such as `MY`, and can be set only if `from` \
-             contains coordinates such as `3.1;101.7`"
+                    "invalid `{ONLY_IN_COLUMN}` value: expected a country code (such as `MY`) in a row whose \
+                     `from` field contains coordinates (such as `3.1;101.7`)"
                 );
                 (message, None)
             });
@@ -490,7 +490,8 @@ mod tests {
 
     #[test]
     fn invalid_lines_are_reported_and_skipped() {
-        let from = "expected a prefix, `AS64500`, `US-CA`, `US`, `lat;lon` or `AS64500;lat;lon`";
+        let from = "expected a prefix, an ASN (`AS64500`), a region (`US-CA`), a country (`US`), \
+                    `lat;lon` or `ASN;lat;lon`";
         let text = "from,cluster,ms\n192.0.2.1/24,sin,1\n91;0,sin,1\nASx,sin,1\nAS4294967296,sin,1\nUS,fra2,12ms\n\
                     US,tokyo,-1\nUS,sin,-1\nUS,sin\nUS,sin,NaN\nSG,sin,1\nsg,sin,2\nSG,sin,1\n,sin,1\nXY,sin,1\nMY,sin,\"1,234\"\n";
         assert_eq!(

@@ -87,11 +87,11 @@ pub(crate) fn long_prefix_warning(first: &SpannedValue<Prefix>, more: usize) -> 
     let (prefix, more) = (first.value, format_and_more(more));
     let bits = enclosing_subnet(prefix.address()).prefix_len();
     let message = format!(
-        "`{prefix}`{more} is longer than /{bits}; queries with ECS are routed per /{bits}, using \
-             the route that applies to most addresses in that /{bits}"
+        "`{prefix}`{more} is longer than /{bits} and may have no effect on ECS queries, because all \
+         clients in a /{bits} are routed based on the majority of its addresses"
     );
     Diagnostic::warning(first.span.clone(), message).with_hint(
-        "longer prefixes are matched precisely only when a query is routed by the resolver's address",
+        "prefixes of this length are reliable only for matching resolver addresses, not client subnets",
     )
 }
 

@@ -38,7 +38,7 @@ pub(super) fn resolve_admin_access(config: &ParsedConfig, diagnostics: &mut Vec<
     {
         let diagnostic = Diagnostic::error(
             span.clone(),
-            "read access requires a token, but no token has a role that allows reading",
+            "read access requires a token, but no token has the `read` or `operate` role",
         );
         diagnostics.push(diagnostic.with_hint(
             "add a token, such as `[admin.token.prometheus]` with `file = \"prometheus.token\"` and `role \

@@ -99,8 +99,8 @@ fn check_wildcard_shadowing(raw: &RawChallenge, existing: &HashSet<Name>) -> Opt
     let wildcard =
         closest.prepend_label(b"*").filter(|wildcard| closest != domain && existing.contains(wildcard))?;
     let message = format!(
-        "an ACME challenge below `{domain}` would prevent the wildcard `{wildcard}` from matching \
-         `{domain}`"
+        "publishing an ACME challenge for `{domain}` would prevent the wildcard `{wildcard}` from \
+         matching that name"
     );
     let diagnostic = Diagnostic::error(raw.owner.span.clone(), message);
     Some(diagnostic.with_hint(format!("for a wildcard certificate, define the challenge for `{closest}`")))

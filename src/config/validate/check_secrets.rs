@@ -76,8 +76,8 @@ fn parse_client_identity(
             ClientIdentityError::KeyMismatch => (
                 key,
                 "does not contain the private key of `client_certificate`",
-                "use the private key that matches the certificate, and make sure that the client \
-             certificate comes first in the certificate file",
+                "use the private key that matches the certificate; if the certificate file contains a chain, put \
+                 the client certificate first",
             ),
         };
         let message = format!("`{}` {message}", format_value(&file.value.to_string_lossy()));

@@ -47,7 +47,7 @@ pub(super) fn resolve_checks(
         let probe_count = count_probes(&checks, index, &mut cache);
         if probe_count > PROBES_MAX {
             let message = format!(
-                "composite health check `{}` has more than {PROBES_MAX} probes, including those of \
+                "composite health check `{}` has more than {PROBES_MAX} probes, including the probes of its \
                  nested checks",
                 format_value(&checks[index].key)
             );

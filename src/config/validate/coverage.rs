@@ -114,15 +114,15 @@ fn report_no_clusters(
 ) {
     if config.clusters.clusters.is_empty() {
         let message =
-            format!("service {} has no clusters, because none are defined", format_service_name(service.raw));
+            format!("service {} has no clusters because none are defined", format_service_name(service.raw));
         let hint = "define clusters in clusters.toml in the zone directory";
         diagnostics.push(Diagnostic::error(service.raw.owner.span.clone(), message).with_hint(hint));
     } else if !has_errors(diagnostics)
         && config.clusters.clusters.iter().any(|cluster| cluster.missing_node_errors.is_some())
     {
         let message = format!("service {} has no cluster with nodes", format_service_name(service.raw));
-        let hint = "add nodes to a cluster; clusters without nodes can serve only the names that they \
-             register in a dynamic zone";
+        let hint = "add nodes to a cluster; a cluster without nodes can serve only names that are registered in \
+                    a dynamic zone";
         diagnostics.push(Diagnostic::error(service.raw.owner.span.clone(), message).with_hint(hint));
     }
 }
@@ -251,7 +251,7 @@ fn missing_family_error(
     let diagnostic = Diagnostic::error(list_span.clone(), message)
         .with_related(service.raw.owner.span.clone(), "service defined here");
     diagnostic.with_hint(format!(
-        "add a cluster that has {} addresses, such as {}{off}",
+        "add an {}-capable cluster, such as {}{off}",
         family.name(),
         format_cluster_list(&others, inventory)
     ))

@@ -91,10 +91,10 @@ fn check_detection_bound(
         return None;
     }
     let summary = format!(
-        "worst-case failure detection for service {} is {} with health check `{}` ({})",
+        "with health check `{}`, worst-case failure detection for service {} is {} ({})",
+        check.key,
         format_service_name(service.raw),
         format_duration(total),
-        check.key,
         format_breakdown(&worst_case, check, gossip_delay),
     );
     let exceeds_ttl = format!("{summary}, which exceeds the TTL of {}", format_duration(ttl));
@@ -116,11 +116,10 @@ fn check_detection_bound(
             Diagnostic::error(limit.span.clone(), message).with_hint(hint)
         }
         None if worst_case.total() <= ttl => {
-            let message =
-                format!("{exceeds_ttl} only because of the time that the fleet needs to agree on a failure");
+            let message = format!("{exceeds_ttl} only because the fleet needs time to agree on a failure");
             Diagnostic::note(ttl_secs.span.clone(), message).with_hint(format!(
-                "no change is required; to allow time for the fleet to agree on a failure, raise `ttl` to \
-             at least \"{enough}\""
+                "optionally, raise `ttl` to at least \"{enough}\" to allow time for the fleet to agree on a \
+                 failure"
             ))
         }
         None => {

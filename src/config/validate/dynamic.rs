@@ -144,7 +144,7 @@ fn check_only_soa_and_ns(zone: &RawZone, raw: &RawDynamicConfig, diagnostics: &m
             span.clone(),
             "the zone file of a dynamic zone must contain only the apex SOA and NS records",
         );
-        let hint = "add other records by dynamic update, and use nameserver hostnames outside this zone";
+        let hint = "add other records by dynamic update; nameserver hostnames must be outside this zone";
         diagnostics
             .push(diagnostic.with_related(raw.span.clone(), "dynamic updates enabled here").with_hint(hint));
     }
@@ -171,8 +171,8 @@ fn check_distinct_keys(
             );
         } else if secondaries.grants.iter().any(|grant| grant.key.as_ref() == Some(&key.value)) {
             let message = format!(
-                "update key `{}` is also used by a secondary, which would receive an incomplete zone; \
-             transfers signed with an update key contain only the records added with that key",
+                "update key `{}` is also used by a secondary; the secondary would receive an incomplete zone \
+                 that contains only the records added with this key",
                 key.value
             );
             diagnostics.push(Diagnostic::error(key.span.clone(), message).with_hint(

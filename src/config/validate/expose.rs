@@ -57,8 +57,8 @@ pub(super) fn add_exposed_names(config: &mut ParsedConfig, diagnostics: &mut Vec
 pub(super) fn check_node_pathways(config: &ParsedConfig, diagnostics: &mut Vec<Diagnostic>) {
     let https = config.server.https.as_ref();
     let Some(https) = https.filter(|https| https.value.pathways == PathwayMode::Nodes) else { return };
-    let hint = "in the zone's `.toml` file, set `expose = \"nodes\"` (or `names = \"nodes\"` if `expose` \
-             is a table)";
+    let hint = "set `expose = \"nodes\"` in the zone's `.toml` file; if `expose` is a table, set \
+                `names = \"nodes\"` in that table";
     let exposes = || config.zones.iter().filter_map(|zone| zone.steering.expose.as_ref());
     if exposes().any(|expose| expose.include_nodes) {
         let message = "`pathways = \"nodes\"` has no effect in this zone because the zone has no node \
@@ -121,11 +121,11 @@ fn find_unchecked_cluster(
     })?;
     let message = format!(
         "cluster `{}` has no health check, so its exposed hostname resolves to all of its nodes, even \
-         those that are down",
+         if they are down",
         cluster.key.value
     );
     let hint = format!(
-        "add a health check, such as `expose = {{ names = \"clusters\", check = \"{}\" }}`",
+        "add a health check to `expose`, as in `expose = {{ names = \"clusters\", check = \"{}\" }}`",
         check.value
     );
     Some(Diagnostic::warning(expose.span.clone(), message).with_hint(hint))
@@ -169,8 +169,7 @@ impl ExposedNames {
             let message = format!("no service in this zone uses health check `{}`", check.value);
             let diagnostic = Diagnostic::warning(check.span.clone(), message);
             diagnostics.push(diagnostic.with_hint(
-                "use the same health check as the service whose clients connect to the exposed \
-                         hostnames",
+                "use the health check of the service that sends clients to the exposed hostnames",
             ));
         }
         let child_name = |parent: &Name, key: &str, diagnostics: &mut Vec<Diagnostic>| {

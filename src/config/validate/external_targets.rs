@@ -43,12 +43,12 @@ pub(super) fn check_external_targets(
         let origin = &config.zones[service.zone_index].origin;
         if owner.value == *origin {
             let message = format!(
-                "service {} cannot use external target `{external_key}`, because a CNAME is not allowed at \
+                "service {} cannot use external target `{external_key}` because a CNAME is not allowed at \
                  the zone apex (RFC 1034 §3.6.2)",
                 format_service_name(service.raw)
             );
             let hint = format!(
-                "use a name below the apex, such as `play.{origin}`, or remove `{external_key}` from the \
+                "move the service to a subdomain, such as `play.{origin}`, or remove `{external_key}` from the \
                  service's `clusters`"
             );
             diagnostics.push(Diagnostic::error(owner.span.clone(), message).with_hint(hint));
@@ -77,8 +77,8 @@ pub(super) fn check_external_targets(
                     format_service_name(service.raw)
                 );
                 diagnostics.push(Diagnostic::error(owner.span.clone(), message).with_hint(
-                    "rename the service that uses the label `any`; the hostnames generated for a wildcard \
-             service replace `*` with `any`",
+                    "rename the service whose name contains the label `any`, because generated hostnames use \
+                     `any` in place of a wildcard's `*`",
                 ));
                 break;
             }
@@ -99,8 +99,8 @@ fn check_bindings(service: &ResolvedService<'_>, external_key: &str, diagnostics
             continue;
         }
         let message = format!(
-            "service {} may select external target `{external_key}`, so it cannot serve {} records; \
-             only the operator of the external target can provide them",
+            "service {} cannot serve {} records because it may select external target `{external_key}`; \
+             only the target's operator can provide these records",
             format_service_name(service.raw),
             binding.rtype_name()
         );
@@ -123,9 +123,8 @@ fn require_ipv4_clusters(
     if let Some(id) = policy.clusters.iter().find(lacks_ipv4) {
         let key = &inventory.cluster(*id).key;
         let message = format!(
-            "cluster `{key}` has no IPv4 address, so service {} would never select it; a service that \
-             uses an external target (`{external_key}`) can select only clusters that have IPv4 \
-             addresses",
+            "cluster `{key}` has no IPv4 address, so service {} would never select it; because the service \
+             uses external target `{external_key}`, all of its clusters need IPv4 addresses",
             format_service_name(service.raw)
         );
         let hint = "add an IPv4 address to the cluster, or remove the cluster from the service";

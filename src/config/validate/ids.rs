@@ -119,7 +119,7 @@ impl<'w> KeyIndex<'w> {
                 (None, count) if count <= LISTED_MAX => {
                     format!("valid values: {}", format_list(&known, "and"))
                 }
-                (None, count) => format!("none of the {count} defined names is similar to this name"),
+                (None, count) => format!("no similar name was found among the {count} defined names"),
             },
         ));
     }

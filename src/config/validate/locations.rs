@@ -39,8 +39,8 @@ pub(super) fn check_locations(
         if (location.lat(), location.lon()) == (0.0, 0.0) {
             let message =
                 format!("cluster `{}` is located at [0, 0], in the ocean", format_value(&key.value));
-            let hint = "set `place` to the cluster's latitude and longitude, which are used to find each \
-                        client's nearest cluster";
+            let hint = "set `place` to the cluster's latitude and longitude; steerdns uses the location to find \
+                        each client's nearest cluster";
             diagnostics.push(Diagnostic::warning(key.span.clone(), message).with_hint(hint));
         } else {
             diagnostics.extend(lint_location("cluster", &key.value, location, span, &land));
@@ -94,7 +94,7 @@ fn lint_location(
         }
         None if is_at_sea => (
             format!("{subject} in the ocean or on a small island"),
-            "put latitude first and use negative values for south and west, or use a city name".into(),
+            "use a city name, or check the coordinates: latitude comes first, and south and west are negative".into(),
         ),
         None => return None,
     };

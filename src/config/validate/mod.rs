@@ -243,7 +243,7 @@ fn check_fleet_region(config: &ParsedConfig, diagnostics: &mut Vec<Diagnostic>) 
             let message =
                 format!("probe region `{region}` has no location, so no clients are assigned to it");
             let hint = format!(
-                "add the region's coordinates to clusters.toml, such as `vantage.{region} = {{ place = \
+                "add the region's coordinates to clusters.toml, as in `vantage.{region} = {{ place = \
                  [50.11, 8.68] }}`"
             );
             diagnostics.push(Diagnostic::warning(fleet.span.clone(), message).with_hint(hint));
@@ -253,8 +253,8 @@ fn check_fleet_region(config: &ParsedConfig, diagnostics: &mut Vec<Diagnostic>) 
             format!("unknown probe region `{region}`: clusters.toml has no `vantage` with this name")
         }
         None if vantages.is_empty() => return,
-        None => "missing key `region` in `[fleet]`, which is required when clusters.toml defines probe \
-             regions under `[vantage]`"
+        None => "missing key `region` in `[fleet]`; this key is required when clusters.toml defines probe \
+                 regions under `[vantage]`"
             .into(),
     };
     let hint = format!("set `region` to {}", format_list(&vantages, "or"));
@@ -339,7 +339,7 @@ fn warn_infrequent_load_reports(file: &ClustersConfig, diagnostics: &mut Vec<Dia
         if reports_load && check.interval > expiry {
             let message = format!(
                 "load reports from health check `{}` expire between probes because the check's `interval` \
-             is longer than `expiry` in `[balance]` ({expiry:?})",
+                 is longer than the {expiry:?} `expiry` in `[balance]`",
                 key.value
             );
             let diagnostic = Diagnostic::warning(key.span.clone(), message);

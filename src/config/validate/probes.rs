@@ -89,7 +89,7 @@ fn find_shared_probe_port(
     let suggestions =
         sharing.iter().map(|check| format!("{} = \"{}:…\"", check.key, raw.node.addresses[0].probe_ip));
     let hint = format!(
-        "set a probe port for each health check, such as `probe = {{ {} }}`",
+        "set a probe port for each health check, as in `probe = {{ {} }}`",
         suggestions.collect::<Vec<_>>().join(", ")
     );
     Some(Diagnostic::note(raw.probe_span.clone()?, message).with_hint(hint))

@@ -126,8 +126,8 @@ pub(super) fn resolve_services<'w>(
                 }
             }
             if raw.sticky && raw.max_answers != 1 {
-                let message = "clients may switch nodes despite `sticky`, because the order of the addresses can change \
-             and clients usually connect to the first address";
+                let message = "clients may switch nodes despite `sticky`, because they usually connect to the first \
+                               address and the order of the addresses can change";
                 diagnostics
                     .push(Diagnostic::note(owner.span.clone(), message).with_hint("also set `answers = 1`"));
             }

@@ -62,7 +62,7 @@ pub(crate) fn parse_challenge(
     }
     let owner = domain.prepend_label(CHALLENGE_LABEL.as_bytes());
     if owner.is_none() {
-        diagnostics.push(make_error("the name is too long for the `_acme-challenge` prefix", None));
+        diagnostics.push(make_error("the name would be too long with the `_acme-challenge` prefix", None));
     }
     let owner = SpannedValue { value: owner?, span: value.key_span.clone() };
     Some(RawChallenge { owner, keys, lifetime })

@@ -66,11 +66,11 @@ pub(crate) fn parse_dynamic(
     if !clusters.is_empty() && networks.is_none() && load_balancers.is_none() {
         let diagnostic = Diagnostic::error(
             span.clone(),
-            "missing required key `networks` in `[dynamic]`; this key restricts the addresses that \
-             clusters can register and that steerdns will probe",
+            "missing required key `networks` in `[dynamic]`; this key restricts which addresses clusters \
+             can register for steerdns to probe",
         );
         diagnostics.push(diagnostic.with_hint(
-            "list the networks that contain the clusters' addresses, such as `networks = [\"203.0.113.0/24\"]`",
+            "list the networks that contain the clusters' addresses, as in `networks = [\"203.0.113.0/24\"]`",
         ));
     } else if clusters.is_empty() && keys.is_none() {
         table.report_missing("keys", diagnostics);
@@ -145,7 +145,7 @@ fn parse_load_balancer_domain(value: &ConfigValue<'_>, diagnostics: &mut Vec<Dia
         diagnostics.push(
             value
                 .invalid_value_error("a domain name")
-                .with_hint("use a name such as `\"elb.amazonaws.com\"`, which also matches all subdomains"),
+                .with_hint("use a name such as `\"elb.amazonaws.com\"`; a name also matches its subdomains"),
         );
     }
     name
@@ -182,7 +182,7 @@ fn parse_name_pattern(
             format!("invalid name pattern `{}`: `*` must be the entire first label", format_value(value.key));
         diagnostics.push(
             Diagnostic::error(value.key_span.clone(), message)
-                .with_hint("for example, `app`, `\"*.apps\"` or `\"*\"`"),
+                .with_hint("use a pattern such as `app`, `\"*.apps\"` or `\"*\"`"),
         );
     }
     let mut table = value.parse_named_table("name", diagnostics)?;

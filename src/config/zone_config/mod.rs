@@ -138,13 +138,13 @@ pub fn parse_zone_config(
 const STATIC_ONLY_KEYS: [(&str, &str); 3] = [
     (
         "service",
-        "use `[dynamic.service]` to steer the names that clusters register, and define other services in \
-         another zone",
+        "move the service to a zone that is not dynamic, or use `[dynamic.service]` to steer the names that \
+         clusters register",
     ),
     ("expose", "set `expose` in a zone that is not dynamic"),
     (
         "challenge",
-        "in a dynamic zone, ACME clients publish challenges like any other record, using a TSIG key from \
+        "configure the ACME client to publish challenges by dynamic update, using a TSIG key from \
          `[dynamic]`",
     ),
 ];

@@ -157,7 +157,7 @@ fn parse_prefixed_owner(
         );
         diagnostics.push(
             Diagnostic::error(value.span.clone(), message)
-                .with_hint("define a separate service for each name instead of the wildcard"),
+                .with_hint("replace the wildcard with a separate service for each name"),
         );
         return None;
     }

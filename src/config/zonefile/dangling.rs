@@ -169,7 +169,9 @@ impl<'a> TargetLinter<'a> {
         if let Some(fqdn) =
             guess_intended_fqdn(name, zone).filter(|fqdn| !is_classless || fqdn.ends_with(".arpa."))
         {
-            let message = format!("{subject} looks like a fully qualified name with the origin appended");
+            let message = format!(
+                "{subject} looks like a fully qualified name that had the origin appended by mistake"
+            );
             return Some((message, format!("add a trailing dot: `{fqdn}`")));
         }
         // Mailboxes, hidden primaries and the apex of a DNAME target need not exist.

@@ -62,8 +62,10 @@ impl ZoneParser<'_> {
                  whitespace"
             );
             let diagnostic = Diagnostic::warning(source_text.source_span(first.range()), message);
-            self.collector
-                .report(diagnostic.with_hint("add an explicit owner name, or `@` for the current `$ORIGIN`"));
+            self.collector.report(
+                diagnostic
+                    .with_hint("start the line with an owner name, or with `@` for the current `$ORIGIN`"),
+            );
         }
     }
 }

@@ -231,7 +231,7 @@ impl ZoneParser<'_> {
         if source.text.starts_with('\u{feff}') {
             let bom_error = ZoneSyntaxError::new(
                 0..3,
-                "file starts with a byte order mark (BOM), which NSD, Knot and BIND also reject",
+                "file starts with a byte order mark (BOM), which is not allowed in zone files",
             );
             self.collector.report(
                 source_text.error_diagnostic(bom_error.with_hint("save the file as UTF-8 without a BOM")),

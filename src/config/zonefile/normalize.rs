@@ -191,8 +191,8 @@ impl ZoneNormalizer<'_> {
             "serial `{serial}` does not fit in 32 bits and is truncated to `{truncated}` to match \
              gdnsd's behavior"
         );
-        let hint = "use serials greater than the truncated value from now on; a YYYYMMDDnn serial, such as \
-                    `2026010100`, fits in 32 bits";
+        let hint = "in future updates, use serials that are greater than the truncated value and fit in 32 bits \
+                    (for example, the YYYYMMDDnn format)";
         self.diagnostics.push(Diagnostic::warning(span, message).with_hint(hint));
         self.edits.push((token.range(), truncated.to_string()));
     }

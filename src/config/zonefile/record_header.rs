@@ -121,13 +121,13 @@ fn parse_record_type(text: &str, token: ZoneToken) -> Result<u16, ZoneSyntaxErro
                 truncate_token(raw)
             );
             return Err(ZoneSyntaxError::new(token.range(), message).with_hint(
-                "use a CNAME record, or define a service if the name cannot have a CNAME (for example, at the \
-                 zone apex)",
+                "use a CNAME record; at the zone apex, or wherever else a CNAME is not allowed, define a \
+                 service instead",
             ));
         }
         return Err(match suggest_record_type(raw) {
             Some(closest) => error.with_hint(format!("did you mean `{closest}`?")),
-            None => error.with_hint("specify other record types by number, such as `TYPE123` (RFC 3597)"),
+            None => error.with_hint("specify other record types by number, as in `TYPE123` (RFC 3597)"),
         });
     };
     if rdata::is_meta_type(rtype) {

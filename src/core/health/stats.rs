@@ -172,19 +172,19 @@ impl HealthStats {
                 transitions.add_sample(&[("cluster", cluster), ("to", label)], count.count());
             }
         }
-        let help =
-            "Time from the start of the first failed probe until the address is removed from rotation.";
+        let help = "Time taken to remove a failed address from rotation, measured from the start of the first \
+     failed probe.";
         exposition.write_histogram("steerdns_removal_seconds", help, &[], &self.first_failure_to_removal);
-        let help = "Time from the last successful probe until the failed address is removed from rotation. \
-                    This is an upper bound on the time from failure to removal.";
+        let help = "Time taken to remove a failed address from rotation, measured from the last successful \
+     probe. The actual time from failure to removal is never longer than this value.";
         exposition.write_histogram(
             "steerdns_death_to_removal_seconds",
             help,
             &[],
             &self.last_success_to_removal,
         );
-        let help = "Total number of failed addresses that stayed in rotation for longer than the service's \
-                    TTL or `detect_within`.";
+        let help = "Total number of failed addresses that were not removed from rotation within the \
+     detection target (the service's TTL or `detect_within`).";
         exposition
             .family("steerdns_promises_broken_total", MetricKind::Counter, help)
             .add_sample(&[], self.deadlines_missed.count());

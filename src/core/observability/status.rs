@@ -298,8 +298,7 @@ impl ServerStatus {
     pub fn one_line_summary(&self) -> String {
         match self.account.one_line_summary() {
             line if line.is_empty() => {
-                "No summary is available because the server runs an older version that reports only alerts"
-                    .into()
+                "No summary is available because the server is running an older version of steerdns".into()
             }
             line => line,
         }

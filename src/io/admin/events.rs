@@ -182,7 +182,7 @@ impl EventLog {
         let id = if id > newest_id { 0 } else { id };
         let lost = (id < ring.last_evicted_id).then(|| {
             let unix_time = Duration::from_millis(ring.last_evicted_id);
-            let message = "some events were missed because they are no longer in the event buffer";
+            let message = "some events were skipped because they are no longer in the event buffer";
             Arc::new(ServerEvent::new(ring.last_evicted_id, unix_time, EventKind::Lost, message, Value::Null))
         });
         let start = ring.events.partition_point(|event| event.id <= id);

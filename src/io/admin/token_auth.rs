@@ -109,7 +109,7 @@ impl TokenAuthenticator {
                 let (name, role) = (&granted.name, granted.role.as_str());
                 Err(ApiError::new(
                     StatusCode::FORBIDDEN,
-                    format!("token `{name}` has role `{role}`, but this request requires `{role_name}`"),
+                    format!("token `{name}` has role `{role}`, but this request requires role `{role_name}`"),
                 ))
             }
             None if self.lock_limiter().is_rate_limited(client_ip, now) => {

@@ -338,7 +338,7 @@ impl FleetMesh {
             if !is_outbound {
                 self.log_rejection(
                     remote.ip(),
-                    &format!("the peer has the same name as this nameserver (`{peer}`)"),
+                    &format!("the peer and this nameserver are both named `{peer}`"),
                 );
             }
             return;

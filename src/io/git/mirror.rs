@@ -175,7 +175,7 @@ impl GitMirror {
             GitError::Exited { .. } => {
                 let branch = &self.settings.branch;
                 GitError::InvalidCommitId(format!(
-                    "commit ID `{id_prefix}` is ambiguous or not found on branch `{branch}`"
+                    "commit ID `{id_prefix}` is ambiguous or was not found on branch `{branch}`"
                 ))
             }
             error => error,

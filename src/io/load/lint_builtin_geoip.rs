@@ -23,17 +23,16 @@ pub fn lint_builtin_table(geoip: &GeoipConfig, databases: &[GeoDatabase], now: D
     let note = |message: String| Diagnostic { severity: Severity::Note, ..Diagnostic::global_error(message) };
     let mut notes = Vec::new();
     if geoip.builtin.is_none() {
-        let message = "clients are located only by country, so the same cluster counts as nearest for all clients \
-                 in a country";
+        let message = "clients are located only by country, so all clients in a country are assumed to have \
+                       the same nearest cluster";
         notes.push(note(message.into()).with_hint(
-            "set `builtin = \"regions\"` in `[geoip]` and preview the change with `steerdns diff`, \
-             or set `builtin = \"countries\"` to keep the current answers",
+            "to locate clients by region, set `builtin = \"regions\"` in `[geoip]` and preview the change \
+             with `steerdns diff`; to keep the current behavior, set `builtin = \"countries\"`",
         ));
     }
     let metadata = table.info();
     if now.saturating_sub(Duration::from_secs(metadata.build_epoch)) > MAX_TABLE_AGE {
-        let message =
-            format!("the built-in GeoIP table is over a year old: its data is from {}", metadata.date);
+        let message = format!("the built-in GeoIP table is over a year old (dated {})", metadata.date);
         notes.push(
             note(message)
                 .with_hint("upgrade steerdns, or add a current City database to `[geoip] databases`"),

@@ -55,12 +55,13 @@ pub(super) fn lint_cluster_locations(
                 Some((point, correction)) => format!("{correction}; did you mean `{}`?", format_point(point)),
                 // Cloud providers register blocks in the United States and use them worldwide.
                 None if basis == GeolocationBasis::Registries && codes == "US" => continue,
-                None => "check `place`; if it is correct, add a geofeed for the cluster's addresses, as \
-                         described in docs/geoip.md"
+                None => "check the cluster's `place`; if the value is correct, add a geofeed for the \
+                         cluster's addresses (see docs/geoip.md)"
                     .into(),
             };
         let message = format!(
-            "the location of cluster `{}` is far from the GeoIP location of its addresses (country: {codes})",
+            "cluster `{}` has a configured location that is far from the GeoIP location of its addresses \
+             (country: {codes})",
             cluster.key
         );
         diagnostics.push(Diagnostic::note(span.clone(), message).with_hint(hint));

@@ -66,16 +66,16 @@ fn warn_unmatched_rules(plan: &Plan, spans: &DefinitionSpans, diagnostics: &mut 
                     "this rule matches no clients because no GeoIP source has subdivision data",
                 )
                 .with_hint(
-                    "set `[geoip] builtin = \"regions\"`, which covers AU, BR, CA, CN, IN, RU and US, \
-                             or add a City database to `databases`",
+                    "add a City database to `[geoip] databases`, or set `[geoip] builtin = \"regions\"` to use \
+                     the built-in subdivision data for AU, BR, CA, CN, IN, RU and US",
                 ),
                 UnusedRuleReason::NoMatchingAddress
                     if has_only_unknown_subdivisions(&policy.rules[rule as usize].clients) =>
                 {
                     warning("this rule matches no clients because no GeoIP source has a matching network")
                         .with_hint(
-                            "subdivisions outside AU, BR, CA, CN, IN, RU and US require a geofeed or a City \
-                             database with ISO codes, such as GeoLite2-City",
+                            "to match subdivisions outside AU, BR, CA, CN, IN, RU and US, add a geofeed or a \
+                             City database (such as GeoLite2-City) that has ISO subdivision codes",
                         )
                 }
                 UnusedRuleReason::NoMatchingAddress => {
@@ -90,7 +90,7 @@ fn warn_unmatched_rules(plan: &Plan, spans: &DefinitionSpans, diagnostics: &mut 
             .and_then(|(rule, _)| find_rule_span(*rule));
         diagnostics.extend(last.map(|last| {
             let others = format_count(unmatched.unexplained_count as usize, "more rule");
-            Diagnostic::warning(last, format!("no clients match {others} later in policy `{}`", policy.key))
+            Diagnostic::warning(last, format!("policy `{}` has {others} that no client matches", policy.key))
         }));
     }
 }
@@ -151,8 +151,8 @@ fn warn_unused_nodes(plan: &Plan, spans: &DefinitionSpans, diagnostics: &mut Vec
             count => format!(" (and {} in cluster `{}`)", format_count(count - 1, "other node"), cluster.key),
         };
         let message = format!(
-            "node `{}`{others} is never returned to clients because its weight of {} is too low for the node \
-             to receive any of the {SLOTS} slots",
+            "node `{}`{others} is never returned to clients because its weight ({}) is too low to be assigned \
+             any of the cluster's {SLOTS} client slots",
             node.key, node.weight
         );
         let min_weight = (reported < MAX_WEIGHT_SUGGESTIONS)
@@ -220,8 +220,8 @@ fn warn_services_forced_down(plan: &Arc<Plan>, spans: &DefinitionSpans, diagnost
         }
         let quantifier = if unanswerable == lists.len() { "its" } else { "some" };
         let message = format!(
-            "service `{}` returns no {} records to {quantifier} clients, because all clusters available to \
-             those clients are forced down in the configuration",
+            "service `{}` returns no {} records to {quantifier} clients because every cluster that they can \
+             use is forced down in the configuration",
             service.owner,
             route.family.rtype()
         );

@@ -212,7 +212,7 @@ pub async fn run_delivery_loop(
                 tracing::error!(
                     target: "steerdns::courier",
                     receiver = %name, summary = %notification.summary,
-                    "dropped a notification that receiver {name} rejected: {reason}"
+                    "dropped a notification because receiver {name} rejected it: {reason}"
                 );
                 true
             }
@@ -331,7 +331,8 @@ pub async fn deliver_notification(
             tracing::warn!(
                 target: "steerdns::courier",
                 receiver = %name, summary = %notification.summary,
-                "sent only the summary to receiver {name}, which rejected the full notification: {reason}"
+                "sent only the summary to receiver {name} because the full notification was rejected: \
+                 {reason}"
             );
         }
     }
@@ -348,7 +349,7 @@ pub async fn deliver_body(delivery: &DeliveryMethod, body: String) -> Result<(),
         DeliveryMethod::Webhook(endpoint, ..) => http::post(endpoint, &endpoint.path, body, None).await,
         DeliveryMethod::Exec(exec_config) => exec::deliver_via_program(exec_config, body).await,
         DeliveryMethod::ChatBot(..) | DeliveryMethod::Alertmanager(_) | DeliveryMethod::Email(_) => {
-            Err(DeliveryError::Permanent("this kind of receiver accepts only notifications".into()))
+            Err(DeliveryError::Permanent("this receiver type supports only alert notifications".into()))
         }
     }
 }

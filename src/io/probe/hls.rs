@@ -105,7 +105,10 @@ async fn fetch_playlist(
         probe.deadline.run_step("body", body.read_to_end()).await?;
         return Ok(FetchedPlaylist { text: body.into_bytes(), path, age });
     }
-    Err(ProbeError::at_layer("status", format!("more than {MAX_REDIRECTS} redirects (last to `{path}`)")))
+    Err(ProbeError::at_layer(
+        "status",
+        format!("more than {MAX_REDIRECTS} redirects (last target: `{path}`)"),
+    ))
 }
 
 /// Returns the time from `Last-Modified` to `Date`, both from the server's own clock (RFC 9110 §6.6.1,
@@ -163,7 +166,7 @@ fn validate_playlist(
     if let [first, second, ..] = stale_sequences[..] {
         let reason = format!(
             "has not advanced for {stale_for} (limit {max_age}); the server alternates between stale copies \
-             that end before segments {first} and {second}"
+             of the playlist, one ending before segment {first} and another before segment {second}"
         );
         return Err(ProbeError::at_layer(LAYER, reason));
     }
@@ -305,7 +308,8 @@ mod tests {
         let observations: Vec<_> =
             (0..9).map(|second| (second, media_playlist(117 + second % 2, 3, 0))).collect();
         let expected = "playlist: has not advanced for 8.0 s (limit 6.0 s); the server alternates between \
-                        stale copies that end before segments 120 and 121";
+                        stale copies of the playlist, one ending before segment 120 and another before \
+                        segment 121";
         let failures = collect_failures(&hls_check(None), &observations);
         assert!(failures[..7].iter().all(Option::is_none), "{failures:?}");
         assert_eq!(failures[8].as_deref(), Some(expected));

@@ -164,8 +164,8 @@ impl Drop for PendingReply<'_> {
 fn describe_open_error(error: &std::io::Error) -> String {
     match error.raw_os_error() {
         Some(libc::EPERM | libc::EACCES) => {
-            "no permission to open an ICMP socket; add the server's group to \
-             the `net.ipv4.ping_group_range` sysctl, or grant CAP_NET_RAW"
+            "no permission to open an ICMP socket; include the server's group ID in the \
+             `net.ipv4.ping_group_range` sysctl, or grant the server CAP_NET_RAW"
                 .into()
         }
         _ => format!("cannot open an ICMP socket: {error}"),

@@ -118,8 +118,8 @@ async fn refresh_lookup(
             match (&allowed[..], denied.first()) {
                 ([], None) => Err(no_address()),
                 ([], Some(ip)) => Err(format!(
-                    "`{name}` resolves to non-public address {ip}; add the address to `networks` in \
-                     `[dynamic]` to allow probes"
+                    "`{name}` resolves to non-public address {ip}; to allow probes to this address, add it to \
+                     `[dynamic] networks`"
                 )
                 .into()),
                 _ => Ok(prefer_routable(allowed)),

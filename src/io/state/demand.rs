@@ -54,7 +54,7 @@ pub fn read_demand(directory: &Path, now: SystemTime) -> Result<Vec<(Arc<str>, L
     let learned = |row: DemandRow| {
         (row.cluster, LearnedDemand { demand: row.demand, age: time_since(row.learnt_unix_ms, now) })
     };
-    read_json(directory, FILE, "cluster demand will be relearned", |file: DemandFile| {
+    read_json(directory, FILE, "per-cluster demand estimates will be relearned", |file: DemandFile| {
         check_version("cluster demand", file.steerdns_load)?;
         let valid = file.clusters.into_iter().filter(|row| row.demand.is_finite() && row.demand > 0.0);
         Ok(valid.map(learned).collect())

@@ -42,14 +42,14 @@ const CHECKED_FILES: [(&str, StateFileCheck, Option<&str>); 13] = [
         ALERTS_FILE,
         |state_dir, _| read_alerts(state_dir).map(drop),
         Some(
-            "notifications for firing alerts will be sent again, and notifications for resolved alerts may \
-             be lost",
+            "notifications for firing alerts will be sent again, and pending notifications for resolved \
+             alerts may have been lost",
         ),
     ),
     (
         COMMITS_FILE,
         |state_dir, _| read_commits(state_dir).map(drop),
-        Some("the commit pin set by a rollback may have been lost; check `steerdns status`"),
+        Some("if a rollback had pinned a commit, the pin may have been lost; check `steerdns status`"),
     ),
     (
         FAILBACKS_FILE,

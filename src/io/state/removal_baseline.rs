@@ -62,7 +62,7 @@ pub fn read_removal_baseline(directory: &Path) -> Result<Option<StoredRemovalBas
     read_json(
         directory,
         REMOVAL_BASELINE_FILE,
-        "this configuration will be loaded without checking for destructive changes",
+        "the configuration will be loaded without being checked for destructive changes",
         |file: RemovalBaselineFile| {
             check_version("removal baseline", file.steerdns_offer)?;
             let reduced_since = file.less_since_unix_ms.map(Duration::from_millis);

@@ -65,9 +65,9 @@ impl RequestClient {
             tracing::warn!(
                 target: "steerdns::net::http::client",
                 %proxy,
-                "`[https]` proxy {proxy} does not forward client addresses, so all of its clients are \
-                 routed by the proxy's address; configure the proxy to send X-Forwarded-For (or the header \
-                 set in `client_header`)"
+                "HTTPS proxy {proxy} does not forward client addresses, so its clients are routed based on \
+                 the proxy's address; configure the proxy to send X-Forwarded-For or the header set in \
+                 `[https] client_header`"
             );
         }
     }

@@ -23,7 +23,7 @@ pub(super) async fn handle_get(context: &HttpConnectionContext, request: &HttpRe
     let Some(text) = request.param("dns") else {
         return text_response(
             StatusCode::BAD_REQUEST,
-            "missing parameter `dns` (or `name`, for a JSON response)",
+            "missing query parameter: set `dns` for a binary response or `name` for a JSON response",
         );
     };
     match URL_SAFE_NO_PAD.decode(text.trim_end_matches('=')) {

@@ -187,7 +187,7 @@ impl HttpConnectionContext {
             _ if method == Method::OPTIONS => allowed_methods_response(StatusCode::NO_CONTENT, ""),
             _ if !is_get_or_head => allowed_methods_response(
                 StatusCode::METHOD_NOT_ALLOWED,
-                "method not allowed; use GET, or POST for /dns-query",
+                "method not allowed; use GET (/dns-query also accepts POST)",
             ),
             ["dns-query"] if info.param("name").is_none() => doh::handle_get(self, &info).await,
             ["dns-query" | "resolve"] => json::handle_get(self, &info).await,

@@ -126,7 +126,8 @@ impl PlayerStats {
                 family.add_sample(&[("cluster", cluster), ("country", country)], value(&series.total));
             }
         };
-        let help = "Reports received from video players, by the cluster in use and the player's country.";
+        let help =
+            "Reports received from video players, labeled by the player's current cluster and country.";
         write("steerdns_player_reports_total", help, &|sum| sum.reports as f64);
         let help = "Player reports that include a throughput measurement.";
         write("steerdns_player_measurements_total", help, &|sum| sum.measured as f64);

@@ -161,7 +161,7 @@ fn find_route<'s>(
     };
     routes.max_by(order).ok_or_else(|| match service {
         Some(name) => {
-            AdminError::not_found(format!("no service `{name}` with {} records was found", family.rtype()))
+            AdminError::not_found(format!("no service `{name}` is configured for {} queries", family.rtype()))
         }
         None => {
             AdminError::not_found(format!("no service is configured to steer {} queries", family.rtype()))

@@ -121,7 +121,7 @@ pub(super) fn write_archive(
     if total_bytes > MAX_TOTAL_BYTES || manifest_json.len() as u64 > MAX_MANIFEST_BYTES {
         // `verify_archive` would reject the archive.
         let message = format!(
-            "the backup size limit was exceeded ({} files, {} MiB in total)",
+            "the backup size limit was exceeded: found {} files totaling {} MiB",
             files.len(),
             total_bytes >> 20
         );

@@ -301,8 +301,8 @@ impl RestorePlan {
         };
         move_into_place().map_err(|error| {
             format!(
-                "the backup was only partially restored: {error}. The original files were renamed to \
-                 `*{displaced_suffix}`. Run the restore again with `--replace`"
+                "the backup was only partially restored: {error}; the original files were renamed to \
+                 `*{displaced_suffix}`; to finish restoring, run the command again with `--replace`"
             )
         })
     }
@@ -439,7 +439,7 @@ fn unused_suffix(conflicts: &BTreeSet<PathBuf>) -> String {
     std::iter::once(DISPLACED_SUFFIX.to_owned())
         .chain(numbered)
         .find(is_free)
-        .expect("an unused file name suffix should exist for renaming the existing files")
+        .expect("an unused file name suffix should exist")
 }
 
 /// The files and directories that a restore has created so far.

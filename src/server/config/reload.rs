@@ -435,7 +435,7 @@ fn report_reload(
     }
     if !removals.overrides.is_empty() {
         message += &format!(
-            "; {} no longer overridden (no matching nodes)",
+            "; {} no longer overridden because the new configuration has no matching nodes",
             format_names_with_verb(removals.overrides)
         );
     }

@@ -19,7 +19,7 @@ impl GitSync {
         let (why, who) = (sanitize_line(&request.why), sanitize_line(&request.who));
         if why.is_empty() {
             return Err(AdminError::invalid(
-                "a reason is required, such as `--reason \"c0ffee routes Asia to Europe\"`",
+                "a reason is required (for example, `--reason \"c0ffee routes Asia to Europe\"`)",
             ));
         }
         let who = if who.is_empty() { "unknown".into() } else { who };
@@ -54,8 +54,8 @@ impl GitSync {
         );
         self.persist_commits().map(|()| reply.clone()).map_err(|error| {
             AdminError::storage(format!(
-                "{reply}; failed to save the pin: {error}; will retry, but the pin will be lost if the \
-                 server restarts first"
+                "{reply}; failed to save the pin: {error} (if the server restarts before a retry succeeds, \
+                 the pin will be lost)"
             ))
         })
     }
@@ -110,7 +110,7 @@ impl GitSync {
             None => {
                 let reason = self.status.fetch_failure.as_ref().map(|failure| failure.message.to_string());
                 reply += &format!(
-                    " from the last fetched commit because the latest fetch failed ({})",
+                    "; the fetch failed ({}), so the previously fetched commit was used",
                     reason.unwrap_or_default()
                 );
                 match self.mirror.branch_tip(self.git_limit()) {
@@ -128,8 +128,8 @@ impl GitSync {
         match write_error {
             None => Ok(reply),
             Some(error) => Err(AdminError::storage(format!(
-                "{reply}; failed to save the change: {error}; will retry, but the commit will be pinned \
-                 again if the server restarts first"
+                "{reply}; failed to save the change: {error} (if the server restarts before a retry \
+                 succeeds, the old pin will be restored)"
             ))),
         }
     }

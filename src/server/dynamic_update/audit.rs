@@ -117,7 +117,7 @@ impl UpdateAuditor {
                 let count = lock_ignore_poison(&auditor.updates).remove(&actor.name).unwrap_or_default();
                 if count > MAX_ENTRIES_PER_KEY {
                     let message = format!(
-                        "{} in the last 10 minutes (listed only in the server log)",
+                        "{} in the last 10 minutes; see the server log for details",
                         format_count((count - MAX_ENTRIES_PER_KEY) as usize, "more update")
                     );
                     auditor.audit_log.record("update", actor, Value::Null, Ok(message)).await;

@@ -159,7 +159,7 @@ impl UpdateService {
             [only] if !filter.includes_subdomains || filter.writer.is_some() => only,
             _ => {
                 return Err(AdminError::invalid(format!(
-                    "specify whose records to delete by setting `--by` to {}",
+                    "the owner of the records to delete must be specified; set `--by` to {}",
                     format_list(&writers, "or")
                 )));
             }

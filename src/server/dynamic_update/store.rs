@@ -278,7 +278,7 @@ impl JournalStore {
 /// Raises the alert for a lost journal. `condition` is `corrupt` or `missing`.
 fn report_loss(stats: &ServerStats, condition: &str) {
     let consequence =
-        "dynamic records may be missing until update clients resend them or they are synced from the fleet";
+        "dynamic records may be missing until they are resent by update clients or synced from the fleet";
     stats.record_corrupt_file(
         JOURNAL_FILE,
         &format!("{JOURNAL_FILE} was {condition} at startup: {consequence}"),

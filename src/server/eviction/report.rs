@@ -61,7 +61,7 @@ fn describe_event(EvictionEvent { request, step }: &EvictionEvent) -> (&'static 
             let reason = match obstacle {
                 EvictionObstacle::NoAlternative => "some clients have no healthy alternative",
                 EvictionObstacle::Isolated => "this nameserver may be isolated from the network",
-                EvictionObstacle::RateLimited => "the hook has reached its `max_per_minute`",
+                EvictionObstacle::RateLimited => "the hook has reached its `max_per_minute` limit",
             };
             ("postponed", format!("postponed evicting {clients} because {reason}"))
         }
@@ -72,10 +72,14 @@ fn describe_event(EvictionEvent { request, step }: &EvictionEvent) -> (&'static 
         EvictionStep::Failed(error) => ("failed", format!("failed to evict {clients}: {error}")),
         EvictionStep::Canceled { .. } => (
             "canceled",
-            format!("canceled evicting {clients} because the node returned or the configuration changed"),
+            format!(
+                "canceled the eviction of {clients} because the node is back in service or the \
+                 configuration changed"
+            ),
         ),
-        EvictionStep::Skipped(server) => {
-            ("skipped", format!("skipped evicting {clients} because nameserver {server} reported it as done"))
-        }
+        EvictionStep::Skipped(server) => (
+            "skipped",
+            format!("skipped evicting {clients} because nameserver {server} has already evicted them"),
+        ),
     }
 }

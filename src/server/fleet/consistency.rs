@@ -181,8 +181,8 @@ impl Fleet {
         for (name, member) in view.members.iter() {
             family.add_sample(&[("server", name)], up(member));
         }
-        let help = "Whether fleet members have inconsistent configurations, GeoIP databases, health \
-                    statuses or dynamic records (1) or not (0).";
+        let help = "Whether the nameservers in the fleet are inconsistent (1) or not (0). The comparison \
+                    covers the configuration, GeoIP databases, health status and dynamic records.";
         let mut family = text.family("steerdns_fleet_differs", metrics::MetricKind::Gauge, help);
         for aspect in ["files", "databases", "verdicts"] {
             family.add_sample(&[("what", aspect)], u64::from(view.diverged_since.contains_key(aspect)));
@@ -240,7 +240,7 @@ impl Fleet {
                     _ => "node health status",
                 };
                 let summary = format!(
-                    "the {subject} on {} differs from that on the other nameservers",
+                    "the {subject} on {} differs from the rest of the fleet",
                     format_list(&outliers, "and")
                 );
                 conditions.push(condition(

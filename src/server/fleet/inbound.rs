@@ -213,10 +213,10 @@ impl Fleet {
                 self.revoke_member(server, key);
                 Ok("revoked the nameserver's certificate".into())
             }
-            FleetCommand::Unknown => {
-                Err("this steerdns version does not support the command, which was relayed but not applied"
-                    .into())
-            }
+            FleetCommand::Unknown => Err(
+                "relayed the command without applying it because this steerdns version does not support it"
+                    .into(),
+            ),
         }
     }
 

@@ -173,7 +173,8 @@ fn prepare_join(state_dir: &Path, settings: &files::FleetConfig) -> Result<JoinC
         let (configured_name, certificate_name) = (&settings.name, &credentials.name);
         return Err(format!(
             "the name in `[fleet]` is `{configured_name}`, but the fleet certificate was issued to \
-             `{certificate_name}`; correct the name, or check that the state directory is this nameserver's own"
+             `{certificate_name}`; correct the name, or check that the state directory belongs to this \
+             nameserver"
         ));
     }
     let credentials = Arc::new(credentials);
@@ -197,7 +198,7 @@ fn prepare_join(state_dir: &Path, settings: &files::FleetConfig) -> Result<JoinC
 pub fn read_credentials(state_dir: &Path) -> Result<FleetCredentials, String> {
     let text = state::read_credentials(state_dir)?;
     let missing = "no fleet certificate found; run `steerdns fleet init` to create a fleet, or \
-        `steerdns fleet join` with a token from `steerdns fleet add` to join one";
+        `steerdns fleet join` to join an existing fleet (get a token with `steerdns fleet add`)";
     let corrupt = |reason: String| {
         let path = state_dir.join(state::CREDENTIALS_FILE);
         format!(

@@ -81,7 +81,8 @@ impl Fleet {
                 Arc::clone(name),
                 key.ok_or_else(|| {
                     AdminError::conflict(format!(
-                        "cannot remove `{server}`: its certificate has never been received by this nameserver"
+                        "cannot remove `{server}`: this nameserver has never received that member's \
+                         certificate"
                     ))
                 })?,
             )

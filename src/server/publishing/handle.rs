@@ -120,9 +120,9 @@ impl ServerHandle {
             let fleet = self.fleet.get().ok_or_else(not_in_fleet)?;
             match (&*server, &*reason) {
                 ("", _) => Err(AdminError::invalid("missing nameserver name")),
-                (_, "") => {
-                    Err(AdminError::invalid("a reason is required, such as `--reason \"decommissioned\"`"))
-                }
+                (_, "") => Err(AdminError::invalid(
+                    "a reason is required (for example, `--reason \"decommissioned\"`)",
+                )),
                 _ => fleet.remove_member(&server, &operator, &reason).await,
             }
         };

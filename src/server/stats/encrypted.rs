@@ -37,7 +37,7 @@ impl EncryptedStats {
             quic::QuicCounters::write_metrics(&self.quic_counters, text);
         }
         if let Some(identity) = &self.identity {
-            let help = "Time until the TLS certificate of the encrypted listeners expires, in seconds.";
+            let help = "Seconds until the TLS certificate used by the encrypted listeners expires.";
             let remaining_secs = identity.remaining_validity().as_secs();
             text.family("steerdns_tls_certificate_left_seconds", MetricKind::Gauge, help)
                 .add_sample(&[], remaining_secs);

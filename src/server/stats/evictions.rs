@@ -39,8 +39,8 @@ impl EvictionStats {
 
     /// Writes the counters.
     pub(super) fn write_metrics(&self, text: &mut Exposition) {
-        let help = "Total number of evictions on this nameserver, by `hook` and `outcome`: `succeeded`, \
-                    `failed` after all attempts, or `canceled` because the node returned.";
+        let help = "Total number of evictions on this nameserver, by `hook` and `outcome`. `outcome` is \
+                    `succeeded`, `failed` (all attempts failed) or `canceled` (the node is back in service).";
         let mut evictions = text.family("steerdns_evictions_total", MetricKind::Counter, help);
         let by_hook = lock_ignore_poison(&self.0);
         for (hook, counts) in by_hook.iter() {

@@ -26,12 +26,12 @@ impl ServerStats {
         if let Some(commit) = &snapshot.commit {
             let labels =
                 [("commit", &*commit.id), ("modified", if commit.is_modified { "true" } else { "false" })];
-            let help = "Git commit of the active configuration, if the configuration is in a repository. The \
-                        value is always 1. `commit` is the commit ID, and `modified` is `true` if the \
-                        configuration differs from that commit.";
+            let help = "Git commit of the active configuration. The value is always 1. `commit` is the \
+                        commit ID, and `modified` is `true` if the configuration differs from that commit. \
+                        Reported only if the configuration is in a Git repository.";
             text.family("steerdns_commit_info", MetricKind::Gauge, help).add_sample(&labels, 1u64);
         }
-        let help = "Start time of the process since the Unix epoch, in seconds.";
+        let help = "Start time of the process, in seconds since the Unix epoch.";
         text.family("process_start_time_seconds", MetricKind::Gauge, help)
             .add_sample(&[], self.to_unix_time(self.started).as_secs_f64());
         let totals = QueryTotals::new(&lock_ignore_poison(&self.query_counters));
@@ -67,8 +67,8 @@ impl ServerStats {
         if let Some(balance) = balance {
             write_balance_metrics(&mut text, &balance);
         }
-        let help = "Maximum scheduling delay of probes and health status updates over the last 10 seconds, \
-                    in seconds.";
+        let help = "Longest scheduling delay, in seconds, of any probe or health status update during the \
+                    last 10 seconds.";
         text.family("steerdns_probes_behind_seconds", MetricKind::Gauge, help)
             .add_sample(&[], self.probe_lag(now).as_secs_f64());
         let help = "Whether this nameserver suspects that it is isolated from the network (1) or not (0). \
@@ -82,8 +82,8 @@ impl ServerStats {
                     it is renewed.";
         text.family("steerdns_signatures_total", MetricKind::Counter, help)
             .add_sample(&[], snapshot.signing.cache.generated.count());
-        let help = "Current SOA serial number of a zone. Not reported for zones that other metrics group \
-                    under `zone=\"other\"`.";
+        let help = "Current SOA serial number of a zone. If there are too many zones to label individually, \
+                    only the zones with their own `zone` label are reported.";
         let mut serials = text.family("steerdns_zone_serial", MetricKind::Gauge, help);
         // Include only zones that are counted by name, because there may be thousands.
         let is_counted =
@@ -195,9 +195,9 @@ fn write_balance_metrics(text: &mut Exposition, balance: &BalanceStats) {
     let mut rise = text.family(
         "steerdns_way_rise_seconds",
         MetricKind::Gauge,
-        "Amount by which the cost of the network path to a cluster exceeds its baseline, in seconds. The \
-         cost is the probe latency plus a penalty for packet loss. Any increase common to all clusters is \
-         excluded. `family` is `ipv4` or `ipv6`.",
+        "Increase, in seconds, in the cost of the network path to a cluster, relative to the path's \
+         baseline. The cost is the probe latency plus a penalty for packet loss. Any increase common to all \
+         clusters is excluded. `family` is `ipv4` or `ipv6`.",
     );
     for (labels, path) in paths() {
         rise.add_sample(&labels, f64::from(path.rise_ms) / 1000.0);
@@ -205,25 +205,26 @@ fn write_balance_metrics(text: &mut Exposition, balance: &BalanceStats) {
     let mut loss = text.family(
         "steerdns_way_loss_ratio",
         MetricKind::Gauge,
-        "Fraction of probes to a cluster that experienced packet loss, from 0 to 1. `family` is `ipv4` or \
-         `ipv6`.",
+        "Fraction (0 to 1) of a cluster's probes that lost a packet. `family` is `ipv4` or `ipv6`.",
     );
     for (labels, path) in paths() {
         loss.add_sample(&labels, f64::from(path.loss));
     }
     let shares = || clusters().zip(&balance.reranking.cluster_balances);
-    let help = "Client demand that load balancing assigns to a cluster, in the same unit as its `capacity`.";
+    let help = "Client demand that load balancing assigns to a cluster. The unit is the same as for the \
+                `capacity` setting.";
     let mut assigned = text.family("steerdns_load_assigned", MetricKind::Gauge, help);
     for (cluster, share) in shares() {
         assigned.add_sample(&[("cluster", &cluster.key)], share.assigned);
     }
-    let help = "Combined capacity of a cluster's healthy nodes, in the same unit as its `capacity`.";
+    let help = "Combined capacity of a cluster's healthy nodes. The unit is the same as for the `capacity` \
+                setting.";
     let mut capacity = text.family("steerdns_load_capacity", MetricKind::Gauge, help);
     for (cluster, share) in shares() {
         capacity.add_sample(&[("cluster", &cluster.key)], share.capacity);
     }
-    let help = "Client demand in excess of the combined capacity of all clusters, in the same unit as \
-                `capacity`.";
+    let help = "Client demand in excess of the combined capacity of all clusters. The unit is the same as \
+                for the `capacity` setting.";
     text.family("steerdns_capacity_short", MetricKind::Gauge, help)
         .add_sample(&[], balance.reranking.shortage);
 }
@@ -246,7 +247,7 @@ fn write_verdict_metrics(text: &mut Exposition, snapshot: &Snapshot) {
 
 /// Writes one sample for each node that has an override.
 fn write_override_metrics(text: &mut Exposition, snapshot: &Snapshot) {
-    let help = "Active override of a node, set by a command or in the configuration. The value is always 1. \
+    let help = "A node's active override, set by a command or in the configuration. The value is always 1. \
                 `verdict` is `drain`, `down` (forced down) or `up` (forced up).";
     let mut overrides = text.family("steerdns_override", MetricKind::Gauge, help);
     for (cluster, pools) in snapshot.plan.inventory.clusters.iter().zip(&snapshot.pools) {
@@ -261,8 +262,8 @@ fn write_override_metrics(text: &mut Exposition, snapshot: &Snapshot) {
 
 /// Writes the number of dynamic records by zone and writer.
 fn write_dynamic_record_metrics(text: &mut Exposition, snapshot: &Snapshot) {
-    let help = "Number of dynamic records in a zone. `by` is the cluster that owns the records, or `keys` \
-                for records added with one of the zone's `keys`.";
+    let help = "Number of dynamic records in a zone. `by` is the name of the cluster that owns the records, \
+                or `keys` if they were added with a key listed in the zone's `keys` setting.";
     let mut records = text.family("steerdns_dynamic_records", MetricKind::Gauge, help);
     for zone in snapshot.dynamic.iter() {
         for (writer, used) in zone.usage() {
@@ -284,8 +285,8 @@ fn write_failback_metrics(text: &mut Exposition, snapshot: &Snapshot) {
 
 /// Writes the seconds until each probed certificate expires, or 0 if it has expired.
 fn write_certificate_metrics(text: &mut Exposition, snapshot: &Snapshot, now: Instant) {
-    let help = "Time until the TLS certificate most recently seen at a node's address expires, in seconds, \
-                or 0 if it has already expired.";
+    let help = "Seconds until a node's TLS certificate expires, or 0 if it has already expired. The value is \
+                based on the certificate most recently seen at the node's address.";
     let mut expiry = text.family("steerdns_certificate_expiry_seconds", MetricKind::Gauge, help);
     for target_state in snapshot.pools.iter().flat_map(|pools| &pools.targets) {
         let Some(certificate) = target_state.certificate else { continue };

@@ -57,8 +57,8 @@ impl UdpStats {
                     `steerdns status` shows the reason.";
         text.family("steerdns_xdp_fallback", MetricKind::Gauge, help).add_sample(&[], u64::from(is_failing));
         let received: u64 = lock_ignore_poison(&self.queues).iter().map(|queue| queue.received.count()).sum();
-        let help = "Total number of packets received through XDP instead of regular sockets. All other \
-                    metrics count these packets as UDP.";
+        let help = "Total number of packets received through XDP instead of regular sockets. These packets \
+                    are also counted in the UDP metrics.";
         text.family("steerdns_xdp_packets_total", MetricKind::Counter, help).add_sample(&[], received);
     }
 }

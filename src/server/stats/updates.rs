@@ -116,9 +116,10 @@ impl UpdateStats {
     /// Writes the UPDATE counters.
     pub(super) fn write_metrics(&self, text: &mut Exposition) {
         let help = "Total number of authenticated DNS UPDATE requests. `result` is `accepted`, `rejected`, \
-                    `prerequisite_failed` or `failed` (SERVFAIL). `by` identifies the update key: a cluster \
-                    name, `keys`, `acme` (an ACME challenge key) or `none` (not authorized for the zone). \
-                    `zone` is `none` if the zone does not accept updates on this server.";
+                    `prerequisite_failed` or `failed` (SERVFAIL). `by` identifies the signing key and is a \
+                    cluster name, `keys` (a key in the zone's `keys` setting), `acme` (an ACME challenge \
+                    key) or `none` (a key that is not authorized for the zone). `zone` is `none` if this \
+                    server does not accept updates for the requested zone.";
         let mut family = text.family("steerdns_updates_total", MetricKind::Counter, help);
         for ((zone, writer), counts) in lock_ignore_poison(&self.counts).iter() {
             for (result, count) in RESULT_LABELS.into_iter().zip(counts) {

@@ -138,7 +138,7 @@ impl DrillRunner {
             .filter(|drill_duration| !drill_duration.is_zero() && *drill_duration <= MAX_DRILL_DURATION);
         let drill_duration = drill_duration.ok_or_else(|| {
             AdminError::invalid(format!(
-                "invalid drill duration `{}`: expected a value such as `60s`, up to `10m`",
+                "invalid drill duration `{}`: expected a value such as `60s` (the maximum is `10m`)",
                 request.length
             ))
         })?;

@@ -112,7 +112,7 @@ pub(crate) fn resolve_selectors(
         resolve_selector(&selector, inventory).map_err(|error| AdminError::not_found(error.to_string()))
     };
     match kill.len() {
-        0 => Err(AdminError::invalid("a target is required, such as `--kill sin/sin-1`")),
+        0 => Err(AdminError::invalid("a target is required (for example, `--kill sin/sin-1`)")),
         1..=MAX_KILL_TARGETS => kill.iter().map(selector).collect(),
         _ => Err(AdminError::invalid(format!(
             "too many targets (maximum {MAX_KILL_TARGETS}); use a pattern to match several nodes"

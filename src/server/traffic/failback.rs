@@ -33,7 +33,7 @@ pub(crate) fn describe_failbacks(
             true if cluster.slow_start.is_zero() => format!("{}: clients are failing back", cluster.key),
             true => {
                 format!(
-                    "{}: clients are failing back gradually over the `ramp` period of {}",
+                    "{}: clients are failing back gradually over {} (the cluster's `ramp` setting)",
                     cluster.key,
                     duration::format_duration(cluster.slow_start)
                 )

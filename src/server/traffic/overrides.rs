@@ -104,8 +104,8 @@ impl OverrideEffect {
         match write_error {
             None => Ok(message),
             Some(error) => Err(AdminError::storage(format!(
-                "{message}\nthe change is {state} but could not be saved: {error}; will retry, but the change \
-                 will be lost if the server restarts first"
+                "{message}\nthe change is {state} but could not be saved: {error}; the change will be lost \
+                 if the server restarts before a retry succeeds"
             ))),
         }
     }
@@ -138,7 +138,7 @@ pub(crate) fn validate_request(
     let kind = OverrideKind::parse(verdict).ok_or_else(invalid_verdict)?;
     let reason = sanitize_line(&request.why);
     if reason.is_empty() {
-        return Err("a reason is required, such as `--reason \"disk replaced\"`".into());
+        return Err("a reason is required (for example, `--reason \"disk replaced\"`)".into());
     }
     let start = match &*request.at {
         "" => None,
@@ -151,7 +151,8 @@ pub(crate) fn validate_request(
                 .filter(|length| !length.is_zero() && *length <= MAX_OVERRIDE_DURATION);
             let invalid_duration = || {
                 format!(
-                    "invalid duration `{text}`: expected a value such as `30m`, `2h` or `7d`, up to one year"
+                    "invalid duration `{text}`: expected a value such as `30m`, `2h` or `7d` (the maximum \
+                     is one year)"
                 )
             };
             Some(start.map_or(now, |start| start.instant) + length.ok_or_else(invalid_duration)?)
@@ -388,8 +389,8 @@ fn describe_shortfalls(
     let consequence = match entry.kind {
         OverrideKind::Drain => "the drained nodes stay in rotation",
         _ => {
-            "clients will use the other address family if it is available; otherwise, they will receive \
-             the response set by `all_down`"
+            "clients will fall back to the other address family if possible, or else receive the response \
+             configured in `all_down`"
         }
     };
     for name in &unserved {

@@ -237,7 +237,7 @@ fn records_that_a_reload_stops_serving_come_back_with_a_revert() {
     assert_eq!(
         snapshot.dynamic.describe_lost_records(&before, &snapshot.plan),
         ["2 RRsets written to k8s.example.com. by cluster `sin` are no longer served: an address is \
-          outside the allowed `networks`"]
+          outside the ranges allowed by `networks`"]
     );
     zone.server.sim.reload(&config_files()).unwrap();
     zone.server.sim.advance(Duration::from_secs(2));

@@ -36,7 +36,10 @@ fn gdnsd_dync_becomes_external_targets() {
         ],
     );
     assert!(!diagnostics.contains("`multi`"), "{diagnostics}");
-    assert!(diagnostics.contains("`many.example.com.` has targets that get less than 0.1%"), "{diagnostics}");
+    assert!(
+        diagnostics.contains("`many.example.com.` has targets with a traffic share of less than 0.1%"),
+        "{diagnostics}"
+    );
 }
 
 #[test]
@@ -62,7 +65,7 @@ fn knot_geo_and_weighted_cnames_become_external_targets_alongside_addresses() {
     for part in [
         "example.com.zone:7:1: warning: `play.example.com.` is served as a CNAME, which cannot coexist with its TXT",
         "example.com.zone:5:1: warning: the MX record for `example.com.` points to `trial.example.com.`",
-        "`play.example.com.` sends some clients to hostnames and others to the IPv6-only site at `2001:db8::2`",
+        "`play.example.com.` returns a CNAME to some clients, but sends other clients to the IPv6-only site at `2001:db8::2`",
     ] {
         assert!(diagnostics.contains(part), "{part}\n--- is not in\n{diagnostics}");
     }

@@ -84,10 +84,7 @@ fn a_weight_of_one_in_a_hundred_gets_one_client_in_a_hundred() {
     let (sim, diagnostics) = import_and_serve(ImportFormat::Gdnsd, CONFIG);
     let canary = answer_shares(&sim, "canary.example.com", "A");
     assert!(canary["203.0.113.41"] > 90, "{canary:?}");
-    assert!(
-        diagnostics.contains("with `multi`, gdnsd returns a varying number of addresses for `canary`"),
-        "{diagnostics}"
-    );
+    assert!(diagnostics.contains("`canary` sets `multi`, so the number of addresses"), "{diagnostics}");
     assert_answers(&sim, &[("even.example.com", "A", CLIENT_DE, "203.0.113.51 203.0.113.52")]);
 }
 

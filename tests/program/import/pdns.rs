@@ -99,7 +99,7 @@ fn network_specific_address_is_not_served_to_other_networks() {
         assert_answers(&sim, &[("office.example.org", "A", client, "192.0.2.31")]);
     }
     assert_answers(&sim, &[("office.example.org", "A", "10.1.0.0/16", "10.1.1.1")]);
-    assert!(diagnostics.contains("these clients get `192.0.2.31`"), "{diagnostics}");
+    assert!(diagnostics.contains("the affected clients get `192.0.2.31`"), "{diagnostics}");
 }
 
 #[test]
@@ -115,7 +115,7 @@ fn ifurlup_options_become_check_settings() {
     assert!(
         serve_imported(imported)
             .1
-            .contains("unsupported option `closed` for `ifurlup` in the LUA record for `a.example.com.`")
+            .contains("for `a.example.com.` passes the unsupported option `closed` to `ifurlup`")
     );
 }
 

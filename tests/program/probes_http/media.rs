@@ -217,7 +217,7 @@ async fn cross_host_and_endless_redirects_are_reported() {
     );
     assert_eq!(
         probe_once(CheckKind::Hls(live_hls("/live.m3u8")), addr).await,
-        "status: more than 5 redirects (last to `/again.m3u8`)"
+        "status: more than 5 redirects (last target: `/again.m3u8`)"
     );
 }
 

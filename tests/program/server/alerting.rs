@@ -254,7 +254,7 @@ fn a_rejected_or_full_mailbox_does_not_affect_others_or_cause_duplicates() {
     wait_until("all outcomes are counted", || {
         [count_outcome("refused"), count_outcome("failed"), count_outcome("delivered")] == [2.0, 2.0, 4.0]
     });
-    let rejection = "dropped a notification that receiver mail (gone@example.com) rejected: \
+    let rejection = "dropped a notification because receiver mail (gone@example.com) rejected it: \
                      permanent error (550): no such mailbox";
     let logged_count = || server.log_messages().iter().filter(|message| *message == rejection).count();
     wait_until("both rejections are logged", || logged_count() == 2);

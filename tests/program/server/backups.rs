@@ -162,7 +162,7 @@ fn the_certificate_and_key_are_restored_but_do_not_overwrite_existing_ones() {
     remove_files(&["steerdns.toml", "own.csv"]);
     fs::remove_dir_all(fixture.path("zones")).unwrap();
     let message = restore(&[]);
-    assert!(message.contains("key.pem`: use `--replace`"), "{message}");
+    assert!(message.contains("key.pem`: either the certificate or key already exists"), "{message}");
     assert_eq!(fs::read(&key).unwrap(), b"a newer key");
     restore(&["--replace"]);
     assert_eq!(fs::read(&key).unwrap(), b"a key");

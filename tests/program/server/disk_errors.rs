@@ -29,10 +29,7 @@ fn an_unsaved_override_is_marked_and_saved_once_the_disk_recovers() {
     block_writes(&fixture, "overrides.json");
     let output = server.run_cli(&["drain", "sin/sin-1", "--why", "smoke"]);
     let message = String::from_utf8(output.stderr).unwrap();
-    assert!(
-        !output.status.success() && message.contains("will be lost if the server restarts first"),
-        "{message}"
-    );
+    assert!(!output.status.success() && message.contains("will be lost if the server restarts"), "{message}");
     assert_eq!(resolve_play(&server, SINGAPORE), SIN_2_ONLY, "the unsaved override is in effect");
     let status_json = fetch_status(&server);
     assert_eq!(

@@ -174,7 +174,7 @@ fn a_clock_behind_the_state_directory_alerts_and_signatures_are_valid_at_both_ti
 
     let server = fixture.start_warm_server();
     wait_until("an alert is raised", || {
-        server.admin_get("/status").contains("clock is 15 days behind the newest file")
+        server.admin_get("/status").contains("clock is 15 days behind the timestamp")
     });
     let query = TestQuery { edns: Some(4096), dnssec_ok: true, ..TestQuery::new(ORIGIN, "SOA") };
     let validity = || {
@@ -196,6 +196,6 @@ fn a_clock_behind_the_state_directory_alerts_and_signatures_are_valid_at_both_ti
     assert!(server.stop().success());
     let server = fixture.start_warm_server();
     wait_until("the alert is raised again", || {
-        server.admin_get("/status").contains("clock is 15 days behind the newest file")
+        server.admin_get("/status").contains("clock is 15 days behind the timestamp")
     });
 }

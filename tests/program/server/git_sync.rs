@@ -105,7 +105,7 @@ fn a_pushed_commit_is_applied_and_a_bad_one_is_rejected_until_a_good_one_follows
     let bad = repository.commit_all("bad");
     let summary = wait_for_alert(&server, "CommitRefused", true);
     let prefix = format!(
-        "commit {} was rejected; still running {}: zones/live.example.com.zone:10:",
+        "commit {} was rejected (still running {}): zones/live.example.com.zone:10:",
         &bad[..12],
         &two[..12]
     );
@@ -197,7 +197,7 @@ fn a_restart_needs_no_network() {
     let summary = wait_for_alert(&server, "RepositoryUnreached", true);
     assert!(
         summary
-            .starts_with(&format!("cannot fetch the Git repository; still running commit {}: ", &one[..12])),
+            .starts_with(&format!("cannot fetch the Git repository (still running commit {}): ", &one[..12])),
         "{summary}"
     );
     assert!(server.run_cli(&["reload"]).status.success());
@@ -340,7 +340,7 @@ fn requiring_signatures_rejects_unsigned_untrusted_and_replayed_commits() {
     repository.run_git(&["config", "commit.gpgsign", "false"]);
     let unsigned = commit_marker(&fixture, &repository, "unsigned");
     let wait_for_rejection = |id: &str, reason: &str| {
-        let expected = format!("commit {} was rejected; still running {}: {reason}", &id[..12], &two[..12]);
+        let expected = format!("commit {} was rejected (still running {}): {reason}", &id[..12], &two[..12]);
         wait_until_with_details(
             &expected,
             || fetch_status(&server)["alerts"].to_string().contains(&expected),

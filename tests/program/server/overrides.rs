@@ -412,8 +412,8 @@ fn apply_export(clusters: &str, exported: &str) -> String {
         match line.strip_prefix("# in [cluster.sin") {
             Some("]:") => index = Some((find_line("[cluster.sin]"), false)),
             Some(node) => {
-                let node = node.strip_prefix(".node], inside ").unwrap();
-                let (node, _) = node.split_once(" = { addresses = …, … }:").unwrap();
+                let node = node.strip_prefix(".node], add this key to node `").unwrap();
+                let (node, _) = node.split_once("`:").unwrap();
                 index = Some((find_line(&format!("{node} = {{ ")), true));
             }
             None if line.starts_with('#') => {}
@@ -482,7 +482,7 @@ fn exported_overrides_have_the_same_effect_in_the_configuration() {
     assert_eq!(
         exported,
         format!(
-            "# in [cluster.sin.node], inside sin-1 = {{ addresses = …, … }}:\n\
+            "# in [cluster.sin.node], add this key to node `sin-1`:\n\
              override = {{ verdict = \"up\", why = \"up (ana)\" }}\n# in [cluster.sin]:\n{drain}"
         )
     );
@@ -494,7 +494,7 @@ fn exported_overrides_have_the_same_effect_in_the_configuration() {
     );
     assert_eq!(exported.matches("override = ").count(), 2, "{exported}");
     assert!(exported.starts_with("# this override expires in "), "{exported}");
-    assert!(exported.contains(", but overrides in the configuration never expire\n"), "{exported}");
+    assert!(exported.contains(", but will be permanent if you add it to the configuration\n"), "{exported}");
     // The configuration forces sin-2 up, but the override on its cluster takes precedence.
     let pinned = |fixture: &ServerFixture| {
         let clusters = default_clusters(fixture);
@@ -542,14 +542,16 @@ fn invalid_commands_are_reported_and_change_nothing() {
     assert_error(
         &["up", "sin sin-1", "--why", "a test"],
         "invalid node selector `sin sin-1`: expected `cluster`, `cluster/node`, `region:name` or an IP \
-         address (`*` in a name matches any characters)",
+         address; names can contain the wildcard `*`",
     );
     assert_error(
         &["drain", "sin", "--why", " "],
-        "a reason is required, such as `--reason \"disk replaced\"`",
+        "a reason is required (for example, `--reason \"disk replaced\"`)",
     );
     let duration_error = |text: &str| {
-        format!("invalid duration `{text}`: expected a value such as `30m`, `2h` or `7d`, up to one year")
+        format!(
+            "invalid duration `{text}`: expected a value such as `30m`, `2h` or `7d` (the maximum is one year)"
+        )
     };
     for text in ["2", "0s", "400d", "soon"] {
         assert_error(&[&["drain", "sin", "--for", text], &reason_args[..]].concat(), &duration_error(text));

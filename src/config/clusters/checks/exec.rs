@@ -50,7 +50,7 @@ pub(crate) fn parse_program_path(arg: &ConfigValue<'_>, diagnostics: &mut Vec<Di
         return Some(text.into());
     }
     let hint = match text.contains(' ') {
-        true => "use one list element per argument, such as `[\"/bin/sh\", \"-c\", \"…\"]`",
+        true => "use one list element per argument, as in `[\"/bin/sh\", \"-c\", \"…\"]`",
         false => "use the program's full path, starting with `/`",
     };
     diagnostics.push(arg.invalid_value_error("an absolute path to a program").with_hint(hint));

@@ -89,7 +89,7 @@ fn validate_json_pointer(text: &str, span: &SourceSpan, diagnostics: &mut Vec<Di
     if text.split('~').skip(1).any(|rest| !rest.starts_with(['0', '1'])) {
         let diagnostic =
             Diagnostic::error(span.clone(), format!("invalid JSON pointer `{}`", format_value(text)));
-        diagnostics.push(diagnostic.with_hint("escape `~` as `~0`, and `/` within a key as `~1`"));
+        diagnostics.push(diagnostic.with_hint("within a key, escape `~` as `~0` and `/` as `~1`"));
         return None;
     }
     Some(())
@@ -112,7 +112,7 @@ pub(super) fn parse_load_source(
     if rate && client_baseline.is_some() {
         let message = "`load` cannot have both `clients = true` and `rate = true`";
         let hint =
-            "if the value is the current number of clients, remove `rate`; otherwise, remove `clients`";
+            "remove `rate` if the node reports its current number of clients; otherwise, remove `clients`";
         diagnostics.push(Diagnostic::error(value.key_span.clone(), message).with_hint(hint));
     }
     let metric = match (json, prometheus) {

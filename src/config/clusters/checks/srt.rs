@@ -35,10 +35,9 @@ pub(super) fn parse_srt_check(table: &mut TableReader<'_>, diagnostics: &mut Vec
         Some(value) if raw_publish.is_some() && value.as_str() == Some("succeeds") => {
             let diagnostic =
                 Diagnostic::error(value.span, "`rejected = \"succeeds\"` cannot be used with `publish`");
-            diagnostics.push(
-                diagnostic
-                    .with_hint("remove `rejected`; a probe always fails if the server rejects its stream"),
-            );
+            diagnostics.push(diagnostic.with_hint(
+                "remove `rejected`; with `publish`, a rejected stream always counts as a failure",
+            ));
         }
         _ => {}
     }
@@ -72,8 +71,8 @@ fn parse_stream_id(
     if !has_publish
         && (text.contains("m=publish") || text.starts_with("publish:") || text.contains(STREAM_PLACEHOLDER))
     {
-        let message = "`publish` is not set, so every probe uses the same stream name and sends no data; \
-                       the server may reject the name as already in use";
+        let message = "probes send no data and always use the same stream name because `publish` is not \
+                       set; the server may reject that name as already in use";
         let hint =
             format!("add `publish = \"probe\"`, and use `{STREAM_PLACEHOLDER}` in place of the stream name");
         diagnostics.push(Diagnostic::note(value.span.clone(), message).with_hint(hint));

@@ -49,7 +49,8 @@ pub(in crate::import) fn apply_journal(
         |message, hint| diagnostics.push(Diagnostic::warning(span.clone(), message).with_hint(hint));
     let Some(changes) = changes else {
         let message = format!(
-            "journal `{path}` is unreadable or does not match this zone file; its changes are not imported"
+            "the changes in journal `{path}` are not imported, because the journal is unreadable \
+             or does not match this zone file"
         );
         return warn(message, "run `rndc sync -clean` to update the zone file, then import again");
     };

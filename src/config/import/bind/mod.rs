@@ -17,12 +17,12 @@ use crate::text::wording::format_value;
 use steerdns_core::dns::wire::name::Name;
 
 /// The hint for zones that allow dynamic updates.
-const DYNAMIC_UPDATE_HINT: &str = "steerdns accepts updates to this zone only for ACME challenges; to \
-                                   change other records, edit the zone file or use a dynamic zone (see \
-                                   docs/dynamic.md)";
+const DYNAMIC_UPDATE_HINT: &str = "in this zone, steerdns accepts dynamic updates only for ACME challenges; to change \
+             other records, edit the zone file or move the records to a dynamic zone (see \
+             docs/dynamic.md)";
 /// The hint for signed zones.
-const SIGNED_ZONE_HINT: &str = "the zone is imported unsigned; before you change the delegation, see \
-                                docs/dnssec.md for how to migrate a signed zone";
+const SIGNED_ZONE_HINT: &str = "the zone is imported unsigned; before you change the delegation, follow the \
+             migration steps for signed zones in docs/dnssec.md";
 /// Zone, view and `options` settings that are not imported, each with a hint.
 const UNSUPPORTED_SETTINGS: [(&str, &str); 9] = [
     ("primaries", unsupported_settings::SECONDARY_HINT),
@@ -128,7 +128,7 @@ fn load_zone(
     if let Some(kind) =
         zone.find_child("type").map(|kind| kind.arg(1)).filter(|kind| RESOLVER_ZONE_TYPES.contains(kind))
     {
-        return Err(format!("type `{kind}` is only used by resolvers"));
+        return Err(format!("type `{kind}` is used only by resolvers"));
     }
     if !["", "in"].contains(&&*zone.arg(2).to_ascii_lowercase()) {
         return Err(format!("unsupported class `{}`", format_value(zone.arg(2))));
@@ -200,8 +200,8 @@ fn select_view<'s>(
                 format_truncated_list(zones)
             );
             let hint = format!(
-                "import this view into another directory with `--view {name}`, or add steering rules for \
-                 its clients"
+                "import this view into another directory with `--view {name}`, or add steering rules \
+             for the clients that match the view"
             );
             diagnostics.push(Diagnostic::warning(other.span.clone(), message).with_hint(hint));
         }

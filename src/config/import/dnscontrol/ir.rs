@@ -11,8 +11,8 @@ use crate::zonefile::normalize::quote_character_string;
 use steerdns_core::dns::wire::name::Name;
 
 /// The hint for zones with records that DNSControl does not manage.
-const UNMANAGED_HINT: &str = "the zone may have records that are not in this file; export all of them with `dnscontrol get-zones \
-     --format=zone`";
+const UNMANAGED_HINT: &str = "the zone may have records that are not in this file; export the complete zone with \
+             `dnscontrol get-zones --format=zone`";
 
 /// Parses the zones and their records from DNSControl's `print-ir` JSON. Returns those with the split-horizon
 /// `tag` (as in `example.com!inside`), and the untagged ones that have no counterpart with that tag.

@@ -98,7 +98,8 @@ fn add_records(
         let ttl_secs = if ttl_secs == 1 && !record_type.contains('_') {
             settings.record_setting(
                 "TTL(1)",
-                "Cloudflare treats a TTL of 1 as \"automatic\"; the TTL is set to 5 minutes instead",
+                "Cloudflare treats a TTL of 1 as \"automatic\"; the record is imported with a TTL of \
+             5 minutes",
                 &owner,
                 &span,
             );
@@ -114,8 +115,8 @@ fn add_records(
         {
             settings.record_setting(
                 key,
-                "steerdns does not support this provider feature and serves the record unchanged to \
-                     all clients",
+                "steerdns does not support this provider feature, so the record is served unchanged \
+             to all clients",
                 &owner,
                 &span,
             );
@@ -138,12 +139,13 @@ fn add_records(
             || ["URL", "URL301", "FRAME", "LUA", "AKAMAICDN", "AKAMAITLC"].contains(&&*record_type)
         {
             let message = format!(
-                "the {} record for `{owner}` is a provider-specific feature, not a DNS record type",
+                "the {} record for `{owner}` has a provider-specific type that is not part of \
+             standard DNS",
                 format_value(&record_type)
             );
             diagnostics.push(
                 Diagnostic::warning(span, message)
-                    .with_hint("not imported; replace it with a service or a standard record"),
+                    .with_hint("the record is not imported; replace it with a service or a standard record"),
             );
         } else {
             zone.add_record(&owner, ttl_secs, &record_type, &data, &span);

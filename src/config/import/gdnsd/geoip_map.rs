@@ -122,11 +122,12 @@ pub(super) fn build_rules(
     if datacenters.skips_first
         && builder.rules.iter().any(|rule| rule.tiers.iter().any(|group| group.len() > 1))
     {
-        let message = "`skip_first` is not imported for distance-based routing";
+        let message = "`skip_first` is not imported, because it is not supported with distance-based \
+             routing";
         builder.diagnostics.push(map.warning(
             message,
-            "gdnsd uses the second-nearest datacenter, but steerdns uses the nearest; add rules to route \
-                 clients to other clusters",
+            "gdnsd uses the second-nearest datacenter, but steerdns uses the nearest; to keep the \
+             gdnsd behavior, add routing rules",
         ));
     }
     builder.rules
@@ -189,7 +190,7 @@ impl GeoMapRuleBuilder<'_> {
                     self.map.get("geoip_db").is_some() && !ISO_REGION_COUNTRIES.contains(&country.code());
                 if subdivision.is_some() && is_fips {
                     let message = format!(
-                        "region `{}` in {country} is a FIPS 10-4 code, which is not supported",
+                        "region `{}` in {country} is a FIPS 10-4 code, but FIPS codes are not supported",
                         format_value(key)
                     );
                     return Err(MapKeyError::Unsupported {
@@ -275,7 +276,10 @@ impl GeoMapRuleBuilder<'_> {
 
 /// Returns the message and hint for a map key that names a city or district, which rules cannot match.
 fn unsupported_city_error(key: &str) -> MapKeyError {
-    let message = format!("map entry `{}` is a city or district, which is not supported", format_value(key));
+    let message = format!(
+        "map entry `{}` is a city or district, but cities and districts are not supported",
+        format_value(key)
+    );
     MapKeyError::Unsupported {
         message,
         hint: "the entry is not imported, so the enclosing region's default applies; rules can match \

@@ -51,7 +51,7 @@ pub(super) fn convert_service_type(
                 None => (
                     None,
                     unsupported(
-                        "`cmd` must start with an absolute path and must not contain `${`",
+                        "`cmd` does not start with an absolute path, or contains `${`",
                         "add an `exec` health check manually",
                     ),
                 ),

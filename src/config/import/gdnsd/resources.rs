@@ -96,7 +96,7 @@ impl<'a> GdnsdResolver<'a> {
                 "resource `{}` is not defined, or its plugin generates addresses dynamically",
                 format_value(reference)
             );
-            let hint = "the record is not imported; add its addresses to the zone file";
+            let hint = "the record is not imported; add static A or AAAA records to the zone file";
             diagnostics.push(Diagnostic::warning(span.clone(), message).with_hint(hint));
             return None;
         };
@@ -104,7 +104,7 @@ impl<'a> GdnsdResolver<'a> {
             let message = format!("resource `{}` has no usable addresses", format_value(reference));
             diagnostics.push(
                 Diagnostic::warning(span.clone(), message)
-                    .with_hint("the record is not imported; define its clusters manually"),
+                    .with_hint("the record is not imported; define the service and its clusters manually"),
             );
             return None;
         }

@@ -119,7 +119,8 @@ impl GdnsdSiteParser<'_, '_> {
                 );
                 self.diagnostics.push(value.warning(
                     message,
-                    "the datacenter is not imported; add its clusters to the policy manually",
+                    "the datacenter is not imported; define a cluster for it manually, and add the \
+             cluster to the policy",
                 ));
                 Vec::new()
             }
@@ -160,8 +161,8 @@ impl GdnsdSiteParser<'_, '_> {
         let answers = (sum.round() as usize).max(1);
         if site.nodes.iter().any(|node| node.weight != max_weight) {
             let message = format!(
-                "with `multi`, gdnsd returns a varying number of addresses for `{}`, depending on the \
-                     address weights",
+                "`{}` sets `multi`, so the number of addresses that gdnsd returns varies with the \
+             address weights",
                 site.name
             );
             let hint = format!(

@@ -107,8 +107,8 @@ fn convert_dynamic(
     if service.rules.iter().all(|rule| rule.clients != ClientMatch::default()) {
         add_default_site(&mut service, record, probe, diagnostics);
         let message = format!("`{}` has no catch-all rule", service.owner);
-        let hint = "steerdns returns the record's `values` to clients that match no rule; NS1 and \
-                    Constellix do the same, but Route 53 returns no answer";
+        let hint = "clients that match no rule get the record's `values`, as they do with NS1 and \
+             Constellix; Route 53 returns no answer to such clients";
         diagnostics.push(dynamic.warning(message, hint));
     }
     service

@@ -60,7 +60,8 @@ fn load_zones_dir(
             format!("no zones found in `{}` (`zones_dir`)", format_value(&directory.to_string_lossy()));
         diagnostics.push(setting.warning(
             message,
-            "if the directory contains zones, copy the directory to the same location as this file",
+            "if the original directory contains zones, copy it into the directory that contains \
+             this file",
         ));
     }
     let load = |name: &str| {
@@ -216,8 +217,8 @@ fn build_zone(
                     "placeholder `%re` in service `{}` can match a region in any country",
                     service.owner
                 );
-                let hint = "only regions in AU, BR, CA, CN, IN, RU and US are imported; add other regions \
-                            to `subdivision` in the generated rules";
+                let hint = "only regions in AU, BR, CA, CN, IN, RU and US are imported; add any other regions to \
+             the `subdivision` key of the generated rules";
                 diagnostics.push(Diagnostic::warning(entry.key_span.clone(), message).with_hint(hint));
             }
             let external_name = formats
@@ -242,8 +243,8 @@ fn build_zone(
                 format_value(&entry.key)
             );
             diagnostics.push(Diagnostic::warning(entry.key_span.clone(), message).with_hint(
-                "the service is not imported; add a cluster for each name that the service expands to, \
-                 then add rules that select those clusters",
+                "the service is not imported; add a cluster for each of the service's target names, \
+             then add rules that select those clusters",
             ));
             continue;
         }

@@ -213,7 +213,7 @@ impl LuaConverter<'_> {
                 LuaExpr::Str(_) | LuaExpr::Table(_) => {
                     Ok(vec![vec![self.add_site(&collect_strings(expr), 0, &[])?]])
                 }
-                _ => Err("the Lua code returns an unsupported type of value".into()),
+                _ => Err("the Lua code returns a value of an unsupported type".into()),
             };
         };
         let argument = |index: usize| arguments.get(index).ok_or(format!("`{name}` is missing an argument"));
@@ -313,7 +313,7 @@ impl LuaConverter<'_> {
         let options = LuaCheckOptions::from_entries(options.map(table_entries).unwrap_or_default());
         for unknown in &options.unknown_keys {
             let message = format!(
-                "unsupported option `{unknown}` for `{name}` in the LUA record for `{}`",
+                "the LUA record for `{}` passes the unsupported option `{unknown}` to `{name}`",
                 self.entry.owner
             );
             let hint = "the option is not imported; review the health check in zones/clusters.toml";
@@ -331,7 +331,7 @@ impl LuaConverter<'_> {
                     http.headers = options.headers;
                 }
                 if http_checks::has_credentials(url) {
-                    let message = format!("the credentials in the `{name}` URL are not imported");
+                    let message = format!("the credentials in the URL passed to `{name}` are not imported");
                     let hint = "add an `Authorization` header to the health check in zones/clusters.toml";
                     self.diagnostics
                         .push(Diagnostic::warning(self.entry.span.clone(), message).with_hint(hint));

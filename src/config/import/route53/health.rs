@@ -40,8 +40,8 @@ impl Route53Converter<'_> {
          checks are not supported",
                     format_value(id)
                 );
-                let hint = "the imported nodes are forced up; add an `exec` health check that inverts \
-         the result, then remove `override` from the nodes";
+                let hint = "the nodes are imported with an override that forces them up; add an `exec` health \
+             check that inverts the result, then remove `override` from the nodes";
                 diagnostics.push(config.warning(message, hint));
                 Some(("up", "inverted"))
             }

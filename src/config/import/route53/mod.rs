@@ -270,8 +270,8 @@ pub(super) fn add_record_sets(
         }
         if is_steered(&record) {
             let message = format!(
-                "the {record_type} record for `{owner}` uses a routing policy or an alias, \
-         which is not supported for this record type"
+                "the {record_type} record for `{owner}` uses a routing policy or an alias, but \
+             neither is supported for this record type"
             );
             diagnostics.push(
                 record.warning(message, "the record is not imported; add a static record to the zone file"),

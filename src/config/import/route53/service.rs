@@ -300,8 +300,8 @@ impl Route53Converter<'_> {
             let message = format!("`{owner}` has nested routing policies that cannot be converted");
             diagnostics.push(record.warning(
                 message,
-                "the record is not imported, so clients are routed using the remaining \
-         records; add the missing routing rules manually",
+                "this record is not imported, so only the other records for the same name are used; \
+             add the missing routing rules manually",
             ));
         }
     }

@@ -135,8 +135,8 @@ fn apply_routing_policy(
         let message = format!("`enable_geo_fencing` is not imported for `{}`", service.owner);
         diagnostics.push(policy.warning(
             message,
-            "clients fail over to the next region when their own region is down; to prevent this, add \
-             rules that set `only`",
+            "clients fail over to the next region when their own region is down; to prevent \
+             failover between regions, add rules that set `only`",
         ));
     }
     service
@@ -169,8 +169,8 @@ fn build_site(
                        cannot read that status";
         diagnostics.push(balancer.warning(
             message,
-            "steerdns probes the load balancer addresses instead; add a health check for \
-         the backends to zones/clusters.toml",
+            "steerdns probes the load balancer addresses instead; to monitor the backends, add a \
+             health check in zones/clusters.toml",
         ));
     }
     site

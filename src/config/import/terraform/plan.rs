@@ -87,8 +87,8 @@ pub(super) fn fill_unknown_values(
     }
     if is_filled {
         let message = format!(
-            "plan `{}` creates resources that have no IDs yet, so the links between \
-         resources are inferred from their references",
+            "plan `{}` creates resources that have no IDs yet, so links between resources are \
+             inferred from the references in the Terraform configuration",
             format_value(path)
         );
         diagnostics.push(global_warning(message).with_hint(

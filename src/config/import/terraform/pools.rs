@@ -67,13 +67,14 @@ pub(super) fn merge_weighted_sites(
         }
         if site.max_answers == 0 && site.nodes.len() > 1 || site.min_nodes > 1 {
             let message = format!(
-                "the source configuration weights and fails over the addresses of `{}` as a \
-         group, which steerdns does not support",
+                "the source configuration treats the addresses of `{}` as one group for weighting and \
+             failover, but steerdns does not support such groups",
                 format_value(&site.name)
             );
             diagnostics.push(context.warning(
                 message,
-                "steerdns returns one address per answer and fails over each address separately",
+                "steerdns returns one address per answer and handles failover separately for each \
+             address",
             ));
         }
         let is_only_node = site.nodes.len() == 1;

@@ -47,7 +47,9 @@ pub(super) fn parse_exec_receiver(
         if let Some(status) = table.take("status") {
             diagnostics.push(
                 Diagnostic::error(status.key_span, "`status` is not supported for `exec` receivers")
-                    .with_hint("remove `status`; the program must exit with status 0"),
+                    .with_hint(
+                        "remove `status`; a delivery succeeds only if the program exits with status 0",
+                    ),
             );
         }
         parse_expected_response(table, Vec::new(), diagnostics)

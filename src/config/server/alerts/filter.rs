@@ -44,7 +44,7 @@ fn parse_alert_kind(
     };
     if kind.severity() < min_severity {
         let message = format!(
-            "`{name}` is never sent to this receiver, because the alert's severity (`{}`) is below the \
+            "alert `{name}` is never sent to this receiver because its severity (`{}`) is below the \
              receiver's minimum",
             kind.severity().name()
         );

@@ -91,5 +91,8 @@ fn lint_mailbox(rtype: u16, wire: &[u8], zone: &Name) -> Option<(String, String)
     let zone = zone.to_string();
     let intended = intended.strip_suffix(&zone).filter(|front| front.ends_with(&zone)).unwrap_or(&intended);
     let message = format!("mailbox in {} record contains `@`", type_mnemonic(rtype));
-    Some((message, format!("use `{intended}`; the first dot replaces the `@` (RFC 1035 §3.3.13)")))
+    Some((
+        message,
+        format!("use `{intended}`; in a mailbox name, `@` is written as a dot (RFC 1035 §3.3.13)"),
+    ))
 }

@@ -155,8 +155,8 @@ impl fmt::Display for AuthFailure {
             }
             (AuthFailureCause::ClockSkew, _) => write!(
                 f,
-                "the timestamp of the request signed with TSIG key `{key}` is {}s {} this server's clock \
-             (BADTIME); synchronize the clocks",
+                "request signed with TSIG key `{key}` has a timestamp {}s {} this server's clock \
+                 (BADTIME); synchronize the clocks",
                 claim.time_secs.abs_diff(self.unix_secs),
                 if claim.time_secs > self.unix_secs { "ahead of" } else { "behind" }
             ),

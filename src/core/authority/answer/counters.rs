@@ -96,7 +96,7 @@ counters! {
         Panicked: "steerdns_dns_panics_total", "Total number of queries answered with SERVFAIL because of an internal error (panic).";
         SendFailed: "steerdns_dns_send_errors_total", "Total number of responses that could not be sent.";
         ReceiveFailed: "steerdns_dns_receive_errors_total", "Total number of socket errors while receiving queries.";
-        Deferred: "steerdns_dns_late_total", "Total number of queries deferred to the slow path, such as `_why` queries and queries during startup.";
+        Deferred: "steerdns_dns_late_total", "Total number of queries deferred to the slow path. Examples are `_why` queries and queries received during startup.";
         DeferredDropped: "steerdns_dns_late_dropped_total", "Total number of deferred queries dropped because the slow path queue was full.";
         // In the order of `Sender`.
         KnownCookie {sender = "known"}, NewCookie {sender = "new"}, InvalidCookie {sender = "doubtful"}:

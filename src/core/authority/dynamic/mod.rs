@@ -176,8 +176,8 @@ impl DynamicZones {
                 let count = sizes.into_iter().max().unwrap_or(0);
                 if count > FAMILY_ADDRESSES_MAX {
                     warnings.push(format!(
-                        "cluster `{}` has too many dynamic addresses in {}: a health check would probe \
-                         {count} nodes, but the limit is {FAMILY_ADDRESSES_MAX}",
+                        "cluster `{}` has too many dynamic addresses in {}: a single health check would probe \
+    {count} nodes, but the limit is {FAMILY_ADDRESSES_MAX} per address family",
                         cluster.key, served.origin
                     ));
                 }

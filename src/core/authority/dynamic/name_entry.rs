@@ -74,7 +74,7 @@ impl UnservedReason {
         match self {
             UnservedReason::UnknownZone => "the zone is not configured as a dynamic zone",
             UnservedReason::UnknownCluster => "the cluster is not listed in `[dynamic.from]`",
-            UnservedReason::OutsideNetworks => "an address is outside the allowed `networks`",
+            UnservedReason::OutsideNetworks => "an address is outside the ranges allowed by `networks`",
             UnservedReason::Conflict => "the RRset conflicts with records written by another key",
             UnservedReason::Malformed => "a record is malformed",
             UnservedReason::Ipv6Off => "`ipv6` is set to \"off\"",

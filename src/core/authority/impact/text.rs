@@ -282,7 +282,9 @@ pub(super) fn format_percentiles(percentiles: WeightedPercentiles, unit: &str) -
 /// node.
 fn format_degraded_cluster(degraded: &DegradedCluster) -> String {
     let busiest = match degraded.largest_node_increase() {
-        Some((node, factor)) => format!("; {} receives {factor:.2} times its previous traffic", node.node),
+        Some((node, factor)) => {
+            format!("; node {} now receives {factor:.2} times as much traffic as before", node.node)
+        }
         None => String::new(),
     };
     let (share, cluster) = (format_percent(degraded.lost), &degraded.cluster);

@@ -100,7 +100,9 @@ impl Plan {
             LookupResult::Binding(binding) => Err(match self.computed_answer(binding) {
                 ComputedAnswer::MultiCluster(MultiClusterAnswer { route, .. }) => {
                     let service = &self.services[self.route(*route).service.0 as usize].owner;
-                    format!("`{name}` is a per-cluster name generated for a service; use `{service}` instead")
+                    format!(
+                        "`{name}` is a generated name for one cluster of a service; use the service name `{service}` instead"
+                    )
                 }
                 _ => format!("`{name}` is not steered for this address family"),
             }),

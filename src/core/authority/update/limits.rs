@@ -51,17 +51,17 @@ update_responses! {
     READ_ONLY_TYPE = REFUSED, EDE_NOT_SUPPORTED, "SOA, NS, DNAME and DNSSEC records cannot be updated";
     OUTSIDE_NETWORKS = REFUSED, EDE_PROHIBITED, "address is outside the `networks` allowed in `[dynamic]`";
     CNAME_CONFLICT = REFUSED, EDE_PROHIBITED, "CNAME conflicts with another key's records at this name; CNAMEs are not steered, so all keys must use the same target";
-    SVCB_TARGET_CONFLICT = REFUSED, EDE_PROHIBITED, "the target of a cluster's HTTPS or SVCB record must be `.` because another update key has added addresses at this name";
+    SVCB_TARGET_CONFLICT = REFUSED, EDE_PROHIBITED, "HTTPS or SVCB target must be `.` because another update key has added addresses at this name";
     SINGLETON = REFUSED, EDE_PROHIBITED, "only one record of this type is allowed per name";
     NAME_HAS_CNAME = REFUSED, EDE_PROHIBITED, "record conflicts with another key's CNAME at this name";
     NAME_HAS_STEERED_ADDRESSES = REFUSED, EDE_PROHIBITED, "cannot add unsteered addresses: clusters have already added steered addresses at this name";
     NAME_HAS_ORDINARY_ADDRESSES = REFUSED, EDE_PROHIBITED, "cannot add steered addresses: another update key has already added unsteered addresses at this name";
-    RRSET_TOO_LARGE = REFUSED, EDE_PROHIBITED, "RRset is too large; each key can add up to 256 records and 16 KiB, and the total cannot exceed 32 KiB";
+    RRSET_TOO_LARGE = REFUSED, EDE_PROHIBITED, "RRset is too large; the limit is 256 records and 16 KiB per update key, and 32 KiB for all keys combined";
     TOO_MANY_TYPES = REFUSED, EDE_PROHIBITED, "too many record types at this name (limit: 32)";
-    TOO_MANY_RECORDS = REFUSED, EDE_PROHIBITED, "record quota exceeded; each key is limited to 64 MiB of data and to the number of records set by `max_records` in `[dynamic]`";
-    TOO_MANY_PARENTS = REFUSED, EDE_PROHIBITED, "this key's names are nested too deeply; use fewer labels or increase `max_records` in `[dynamic]`";
+    TOO_MANY_RECORDS = REFUSED, EDE_PROHIBITED, "record quota exceeded; this key has reached either `max_records` in `[dynamic]` or the 64 MiB limit on record data";
+    TOO_MANY_PARENTS = REFUSED, EDE_PROHIBITED, "the names added with this key are nested too deeply; use fewer labels, or increase `max_records` in `[dynamic]`";
     TOO_MANY_NAMES = REFUSED, EDE_PROHIBITED, "too many names in the zone (limit: 2,000,000)";
-    TOO_MANY_ADDRESSES = REFUSED, EDE_PROHIBITED, "too many addresses for this cluster (limit: 128 per address family); an address counts once for each name whose pattern sets `check`";
+    TOO_MANY_ADDRESSES = REFUSED, EDE_PROHIBITED, "too many addresses for this cluster (limit: 128 per address family); if a name pattern sets `check`, addresses are counted separately for each matching name";
 }
 
 /// Why an UPDATE of a dynamic zone was rejected.

@@ -33,7 +33,7 @@ static NOT_A_CHALLENGE: ExtendedError = ExtendedError {
 };
 static UNSUPPORTED_PREREQUISITE: ExtendedError = ExtendedError {
     code: EDE_NOT_SUPPORTED,
-    text: "prerequisites are not supported for record data that contains domain names",
+    text: "UPDATE prerequisites cannot compare record data that contains domain names",
 };
 static TOO_MANY_TEXTS: ExtendedError =
     ExtendedError { code: EDE_PROHIBITED, text: "too many TXT records at this name" };

@@ -178,9 +178,11 @@ pub fn retire_zsks(zone_keys: &mut [ZoneKey], ttl_secs: u32, now: u64) -> Result
     }
     let zsks = stable_keys_for_role(zone_keys, false, now)?;
     if zsks.is_empty() {
-        return Err("the zone has no separate zone-signing key; to use one, set `keys = \"two\"` in its \
-             `[dnssec]` table"
-            .into());
+        return Err(
+            "the zone has no separate zone-signing key; to use separate keys, set `keys = \"two\"` in \
+    the zone's `[dnssec]` table"
+                .into(),
+        );
     }
     for ZoneKey { times, .. } in zsks {
         (times.inactive, times.delete) = (Some(now), Some(now + cache_expiry_wait_secs(ttl_secs)));

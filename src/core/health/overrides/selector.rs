@@ -41,7 +41,7 @@ impl NodeSelector {
                 true => Ok(Box::from(part)),
                 false => Err(format!(
                     "invalid node selector `{}`: expected `cluster`, `cluster/node`, `region:name` or an IP \
-                     address (`*` in a name matches any characters)",
+    address; names can contain the wildcard `*`",
                     text.chars().filter(|c| !c.is_control()).take(MAX_TEXT_CHARS).collect::<String>()
                 )),
             }

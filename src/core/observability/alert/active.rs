@@ -31,7 +31,8 @@ counters! {
         // Failed attempts are retried; refused notifications are not.
         Delivered {outcome = "delivered"}, Failed {outcome = "failed"}, Refused {outcome = "refused"}:
             "steerdns_alert_notifications_total",
-            "Notifications sent to receivers, by outcome. For Alertmanager, each request counts once.";
+            "Notifications sent to receivers, by outcome. Each request to Alertmanager counts as one \
+    notification.";
         Dropped:
             "steerdns_alert_notifications_dropped_total",
             "Notifications dropped because the receiver's queue was full.";

@@ -23,7 +23,9 @@ pub fn clock_skew_condition(
     let Some(nodes_ahead_secs) = nodes_ahead_secs else {
         // The server may have run for minutes after it wrote the newest file.
         let skew = format_coarse_duration(behind_state_dir + Duration::from_secs(1800));
-        let summary = format!("the system clock is {skew} behind the newest file in the state directory");
+        let summary = format!(
+            "the system clock is {skew} behind the timestamp of the newest file in the state directory"
+        );
         return (!behind_state_dir.is_zero())
             .then(|| AlertCondition::server_wide(AlertKind::ClockOff, summary, now));
     };
@@ -61,7 +63,8 @@ mod tests {
     fn a_clock_behind_the_state_directory_is_reported_without_any_node() {
         let summary = |behind| Some(clock_skew_condition(None, behind, Duration::ZERO)?.summary);
         assert_eq!(summary(Duration::ZERO), None);
-        let expected = "the system clock is 15 days behind the newest file in the state directory";
+        let expected =
+            "the system clock is 15 days behind the timestamp of the newest file in the state directory";
         assert_eq!(summary(Duration::from_secs(15 * 86_400 + 7)).as_deref(), Some(expected));
     }
 }

@@ -26,7 +26,7 @@ pub(super) fn names_down_conditions(
         let labels = vec![(AlertLabel::Zone, origin.into()), (AlertLabel::Family, family.label().into())];
         let (names, verb) = format_names_subject(down.iter().map(|(group, _)| group));
         let is_by_rule = down.iter().any(|(_, impact)| impact.is_caused_by_rule());
-        let allowed = if is_by_rule { " allowed for the affected clients" } else { "" };
+        let allowed = if is_by_rule { " that the affected clients are allowed to use" } else { "" };
         AlertCondition {
             identity: AlertKey { kind: AlertKind::NamesDown, labels },
             summary: sanitize_line(&format!(

@@ -234,8 +234,8 @@ fn capacity_shortage_condition(snapshot: &Snapshot, now: Duration) -> Option<Ale
     };
     let shortfall = reranking.shortage;
     let summary = format!(
-        "insufficient capacity: reported load exceeds the total capacity of {full} by {shortfall:.0} \
-         capacity units"
+        "insufficient capacity: reported load exceeds the total capacity of {full}; the shortfall is \
+     {shortfall:.0} capacity units"
     );
     Some(AlertCondition::server_wide(AlertKind::CapacityShort, summary, now))
 }

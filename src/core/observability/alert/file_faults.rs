@@ -22,7 +22,7 @@ pub fn unwritable_state_condition(faults: &[FileFault]) -> Option<AlertCondition
     let first = faults.iter().min_by_key(|fault| fault.since)?;
     let names: Vec<&str> = faults.iter().map(|fault| &*fault.file).collect();
     let summary = sanitize_line(&format!(
-        "recent changes would be lost on restart because {} cannot be written to the state directory: {}",
+        "cannot write {} to the state directory, so recent changes would be lost on restart: {}",
         names.join(", "),
         first.reason
     ));

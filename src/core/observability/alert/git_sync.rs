@@ -85,7 +85,7 @@ pub fn repository_conditions(state: &GitSyncState) -> Vec<AlertCondition> {
         let more =
             if *other_error_count > 0 { format!(" (and {other_error_count} more)") } else { String::new() };
         let summary = format!(
-            "commit {} was rejected; still running {active_id}: {first_error}{more}",
+            "commit {} was rejected (still running {active_id}): {first_error}{more}",
             short_commit_id(id)
         );
         condition(AlertKind::CommitRefused, *since, summary)
@@ -93,7 +93,8 @@ pub fn repository_conditions(state: &GitSyncState) -> Vec<AlertCondition> {
     let fetch_failure =
         state.fetch_failure.as_ref().filter(|fetch_failure| fetch_failure.count >= FETCH_FAILURE_THRESHOLD);
     let fetch_failure = fetch_failure.map(|FetchFailure { since, message, .. }| {
-        let summary = format!("cannot fetch the Git repository; still running commit {active_id}: {message}");
+        let summary =
+            format!("cannot fetch the Git repository (still running commit {active_id}): {message}");
         condition(AlertKind::RepositoryUnreached, *since, summary)
     });
     let pinned = state.pin.as_ref().map(|CommitPin { operator, reason, since, .. }| {
@@ -149,7 +150,7 @@ mod tests {
         assert_eq!(
             summaries,
             [
-                "commit fedc was rejected; still running 0123456789ab: zones/x.test.zone:3:1: error \
+                "commit fedc was rejected (still running 0123456789ab): zones/x.test.zone:3:1: error \
                  (and 2 more)",
                 "commit 0123456789ab was pinned by ana (reason: b is slow); new commits on branch main are \
                  not applied"

@@ -46,8 +46,8 @@ fn describe_isolation(snapshot: &Snapshot) -> String {
         total += usize::from(state.local_verdict.verdict != Verdict::Unknown);
     }
     format!(
-        "this nameserver may be isolated from the network: {failing} of {total} targets and most canaries \
-         are failing; {effect}"
+        "this nameserver may be isolated from the network: {failing} of {total} targets are failing, as are \
+    most canaries; {effect}"
     )
 }
 
@@ -86,7 +86,8 @@ fn detect_ambiguous_outage(snapshot: &Snapshot) -> Option<(String, Instant)> {
     let within_secs = last.saturating_duration_since(first).as_secs() + 1;
     let summary = format!(
         "all nodes are failing ({clusters} clusters failed within {within_secs}s); without canaries, this \
-         nameserver cannot distinguish a local network fault from a global outage, such as a bad release"
+    nameserver cannot distinguish a local network fault from a global outage, such as one caused by a \
+    bad release"
     );
     Some((summary, last))
 }
@@ -106,7 +107,7 @@ fn detect_isolated_family(snapshot: &Snapshot) -> Option<(String, Instant)> {
         format!("add an {name} canary to check this nameserver's connectivity")
     };
     let summary = format!(
-        "no node is reachable over {name}: this nameserver may have lost {name} connectivity ({evidence})"
+        "no node is reachable over {name}, so this nameserver may have lost {name} connectivity; {evidence}"
     );
     Some((summary, since))
 }

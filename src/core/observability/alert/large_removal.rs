@@ -64,8 +64,8 @@ pub fn removal_conditions(
     });
     let pending = pending.map(|removal| {
         let prefix = format!(
-            "a configuration change is awaiting confirmation (apply it with `{CONFIRM_COMMAND}`); still \
-             running the previous configuration"
+            "a destructive configuration change is awaiting confirmation and is not yet active (apply it \
+    with `{CONFIRM_COMMAND}`)"
         );
         condition(AlertKind::ReloadHeld, removal, prefix)
     });

@@ -105,7 +105,7 @@ impl SegmentMismatches {
             )
         });
         self.warnings.entry(target.clone()).or_insert_with(|| {
-            format!("this node and {peer} list different HLS segments; for {services}, {fix}")
+            format!("this node and {peer} list different HLS segments; to fix this for {services}, {fix}")
         });
     }
 }

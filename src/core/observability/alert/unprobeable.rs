@@ -45,8 +45,8 @@ pub(super) fn unprobeable_check_conditions(
         let key = &first.target.spec.key;
         let (unknown, total) = (counts.unknown, counts.total);
         let summary = format!(
-            "this nameserver cannot probe {unknown} of {total} targets for health check \"{check}\", \
-             including {}/{} at {}{}",
+            "this nameserver cannot run health check \"{check}\" on {unknown} of {total} targets, \
+    including {}/{} at {}{}",
             key.cluster,
             key.node,
             first.target.spec.format_address(),

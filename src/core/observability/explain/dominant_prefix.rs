@@ -65,7 +65,7 @@ pub(super) fn find_dominant_part<'v>(
     let (first, last) = prefix_bounds(subnet);
     let percent = (part.address_count * 100 / (last - first + 1)).max(1);
     let description = format!(
-        "{percent}% of {subnet}, starting at {} (this part determines the answer for the whole /{})",
+        "{percent}% of {subnet}, starting at {} (these addresses determine the answer for the whole /{})",
         part.first,
         subnet.prefix_len()
     );

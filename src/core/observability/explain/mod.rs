@@ -158,7 +158,10 @@ pub fn explain_name(
     let target = choice.and_then(|choice| view.cname_target(pools, &choice, placement.slot));
     let share = plan.find_share_group(route, &client).map(|(part, group)| {
         let (first, last) = (group.buckets.start, group.buckets.end - 1);
-        format!("bucket {part} of 1000 (buckets {first} to {last} prefer `{}`)", group.name)
+        format!(
+            "the client is in bucket {part} of 1000; clients in buckets {first} to {last} prefer `{}`",
+            group.name
+        )
     });
     AnswerExplanation {
         service: if nodes.is_some() { name } else { &service.owner }.to_string(),
@@ -314,7 +317,8 @@ fn describe_scope(
         }
         (AddressSource::Subnet { .. }, _) => {
             format!(
-                "the routing prefix is a /{}, and a slot is assigned to each /{scope}",
+                "the client is in a /{} routing prefix, but each /{scope} in that prefix is assigned \
+     its own slot",
                 placement.prefix_len
             )
         }
@@ -394,7 +398,7 @@ impl AnswerExplanation {
             lines.push(format!("rule {}", self.format_rule()));
         } else if !self.location_error.is_empty() {
             lines.push(format!(
-                "place unknown ({}); costs are averaged over all clients with this ranking",
+                "place unknown ({}); the costs shown are averages for all clients with the same cluster ranking",
                 self.location_error
             ));
         }
@@ -403,7 +407,7 @@ impl AnswerExplanation {
             match self.start_rank {
                 0 => format!("slot {} scope {}: {}", self.slot, self.scope, self.scope_why),
                 rank => format!(
-                    "slot {} starts at rank {} because of load; scope {}: {}",
+                    "slot {} (load balancing assigns this slot to the cluster at rank {}); scope {}: {}",
                     self.slot,
                     rank + 1,
                     self.scope,
@@ -511,7 +515,12 @@ impl fmt::Display for AnswerExplanation {
         }
         match self.start_rank {
             0 => writeln!(f, "slot     {}", self.slot)?,
-            rank => writeln!(f, "slot     {} (starts at rank {} because of load)", self.slot, rank + 1)?,
+            rank => writeln!(
+                f,
+                "slot     {} (load balancing assigns this slot to the cluster at rank {})",
+                self.slot,
+                rank + 1
+            )?,
         }
         if !self.share.is_empty() {
             writeln!(f, "share    {}", self.share)?;

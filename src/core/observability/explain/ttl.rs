@@ -65,6 +65,6 @@ fn describe_ttl_reason(reason: TtlReason, secs: u32) -> String {
         TtlReason::Override(OverrideTransition::Expiry(kind)) => {
             format!("the `{}` override expires in {secs}s", kind.keyword())
         }
-        TtlReason::FailOpen => "the service is failing open, so its addresses may be down".into(),
+        TtlReason::FailOpen => "the service is failing open, so the returned nodes may be down".into(),
     }
 }

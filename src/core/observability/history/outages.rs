@@ -261,7 +261,7 @@ impl TargetObservation<'_> {
             (false, true) => " because no healthy cluster was available to its clients (fail open)",
             _ if self.override_kind() == Some(OverrideKind::Up) => " because an override forced it up",
             _ if self.state.effective_verdict == Verdict::Down => {
-                " because other health checks determined the node's status"
+                " because the node was still considered healthy based on its other health checks"
             }
             _ if self.snapshot.isolated_since.is_some() => {
                 " while the nameserver was possibly isolated from the network"

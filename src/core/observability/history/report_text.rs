@@ -125,7 +125,7 @@ fn summarize_findings(report: &IncidentReport) -> Vec<String> {
     let (delivered, failed) =
         (count(DeliveryOutcome::Delivered), report.notifications.len() - count(DeliveryOutcome::Delivered));
     let failed =
-        if failed > 0 { format!(", {failed} failed (temporarily or permanently)") } else { String::new() };
+        if failed > 0 { format!(", {failed} failed (including temporary failures)") } else { String::new() };
     findings.push(format!(
         "{} fired; {} delivered{failed}.",
         pluralize(fired, "alert"),
@@ -239,8 +239,8 @@ impl ReportSectionBuilder<'_> {
         let columns = ["Cluster", "Nodes", "Cause", "Time to removal", "Detection target", "Downtime"];
         let mut section =
             self.build_section("Node failures", &columns, rows.collect(), "No nodes were down.");
-        let note = "Time to removal is the time between the first failed probe and the node's removal from \
-                    rotation. The value in parentheses is measured from the last successful probe instead.";
+        let note = "Time to removal is measured from the first failed probe to the node's removal from rotation. \
+     Values in parentheses are measured from the last successful probe instead.";
         section.remarks.extend((!groups.is_empty()).then(|| note.into()));
         section
     }
@@ -259,8 +259,8 @@ impl ReportSectionBuilder<'_> {
             rows.collect(),
             "No clients were rerouted.",
         );
-        let note = "Percentages are based on the IP address space of the service's clients. Clients receive a \
-                    new DNS answer within one TTL.";
+        let note = "Percentages refer to each service's client IP address space. After a routing change, \
+     clients receive the new DNS answer within one TTL.";
         section.remarks.extend((!groups.is_empty()).then(|| note.into()));
         section
     }

@@ -264,6 +264,6 @@ impl<'l> ServerTimeline<'l> {
 fn shutdown_reason(last: &HistoryEntry) -> &'static str {
     match last.event {
         HistoryEvent::Stop => "the server was stopped",
-        _ => "the server exited unexpectedly (it was killed, crashed or lost power)",
+        _ => "the server exited unexpectedly (it crashed, was killed, or lost power)",
     }
 }

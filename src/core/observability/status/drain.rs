@@ -46,7 +46,7 @@ impl DrainProgress {
             format!("waiting for the override to reach {}", format_names(&self.pending_servers))
         } else if self.caches_expire_in_s > 0 {
             let event = if self.content_steering {
-                "players that use content steering will leave"
+                "players that use content steering will switch to other nodes"
             } else {
                 "caches expire"
             };

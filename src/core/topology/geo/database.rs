@@ -442,6 +442,6 @@ mod tests {
         metadata[key + 11] = nodes as u8;
         bytes.extend(metadata);
         let error = GeoDatabase::parse("shared.mmdb", bytes).unwrap_err();
-        assert!(error.to_string().contains("more networks than its size allows"), "{error}");
+        assert!(error.to_string().contains("too many networks for its size"), "{error}");
     }
 }

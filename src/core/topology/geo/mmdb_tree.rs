@@ -51,7 +51,7 @@ impl std::fmt::Display for SearchTreeError {
             SearchTreeError::Truncated => "the search tree extends past the end of the file",
             SearchTreeError::InvalidOffset => "the search tree points outside the data section",
             SearchTreeError::TooDeep => "the search tree has more levels than an IP address has bits",
-            SearchTreeError::TooManyNetworks => "the search tree contains more networks than its size allows",
+            SearchTreeError::TooManyNetworks => "the search tree contains too many networks for its size",
         })
     }
 }

@@ -87,14 +87,17 @@ fn describe_skipped_best(explanation: &Value) -> String {
 fn describe_reason(reason: &str) -> &'static str {
     match reason {
         "first" => "this is the client’s top-ranked cluster",
-        "load" => "load balancing assigns the client’s slot to this cluster to prevent overload",
-        "next" => "this is the next cluster in the ranking that is healthy and accepts the client’s slot",
+        "load" => {
+            "load balancing sends the client to this cluster to avoid overloading a higher-ranked cluster"
+        }
+        "next" => "this is the next healthy cluster in the ranking that can accept the client",
         "closed" => {
-            "no healthy cluster accepts the client’s slot, so the best-ranked healthy cluster is used"
+            "none of the healthy clusters is accepting this client, so the highest-ranked healthy cluster \
+             is used as a last resort"
         }
         "short" => {
-            "all remaining clusters are drained or have too few healthy nodes, so the best-ranked cluster \
-             with a healthy node is used"
+            "every remaining cluster is drained or has too few healthy nodes, so the highest-ranked \
+             cluster that has a healthy node is used"
         }
         "unknown" => "no cluster is known to be up, so a cluster that has not been probed yet is used",
         "serve-all" => {
@@ -121,7 +124,7 @@ fn render_details(explanation: &Value) -> Markup {
             @if let Some(basis) = field("basis") { dt { "Cost basis" } dd { (basis) } }
             dt { "Slot" } dd {
                 (explanation["slot"])
-                @if let Some(rank) = explanation["begins"].as_u64().filter(|rank| *rank > 0) { " (because of load balancing, cluster selection starts at rank " (rank + 1) ")" }
+                @if let Some(rank) = explanation["begins"].as_u64().filter(|rank| *rank > 0) { " (to balance load, clients in this slot skip the clusters ranked above position " (rank + 1) ")" }
             }
             dt { "ECS scope" } dd { "/" (explanation["scope"]) ": " (json_str(&explanation["scope_why"])) }
             dt { "TTL" } dd { (explanation["ttl_s"]) " s: " (json_str(&explanation["ttl_why"])) }

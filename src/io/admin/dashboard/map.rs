@@ -45,7 +45,7 @@ pub(super) fn render_map_section(data: &DashboardData, services: &[&str]) -> Mar
         figure {
             (render_svg(map, &data.status))
             figcaption {
-                "Colors show the cluster that serves most clients in each area. "
+                "Each area has the color of the cluster that serves most of its clients. "
                 @if map.unanswered + map.dead > 0.0 { "Red dashes mark areas where clients get no answer or are sent to nodes that are down. " }
                 @if data.status.clusters.iter().any(|cluster| matches!(ClusterUtilization::from_cluster(cluster), Some(ClusterUtilization::Reported(_)))) {
                     "The ring around a cluster shows its utilization. "

@@ -157,8 +157,8 @@ impl<'s> TrafficManagers<'s> {
             );
             diagnostics.push(value.warning(
                 message,
-                "rename the service to the name that clients query, and use `--zone` to add \
-         it to one of your zones",
+                "rename the service to the name that clients query; to add the service to one of your \
+             zones, import again with `--zone`",
             ));
             self.try_add_service(
                 zones.get_or_create(&origin, &value.span),
@@ -260,8 +260,8 @@ impl<'s> TrafficManagers<'s> {
                             "the weighted endpoint has a nested profile that routes between several sites";
                         diagnostics.push(endpoint.warning(
                             message,
-                            "only the first site is imported; add the other sites with rules that set \
-                             `share`",
+                            "only the first site is imported; to send traffic to the other sites, add rules that \
+             set `share`",
                         ));
                     }
                     let weight =
@@ -311,7 +311,7 @@ impl<'s> TrafficManagers<'s> {
                 [_, _, ..] if min_children > Some(1) => {
                     diagnostics.push(value.warning(
                         "`minimum_child_endpoints` is not imported",
-                        "steerdns uses the nested profile as long as one of its endpoints is up",
+                        "steerdns uses the nested profile as long as at least one of its endpoints is up",
                     ));
                 }
                 _ => {}

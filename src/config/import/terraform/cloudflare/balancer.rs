@@ -207,13 +207,13 @@ fn build_geo_rules(
     }
     if !region_pools.is_empty() {
         let message = format!(
-            "cannot convert Cloudflare regions ({}) exactly, because they are groups of \
-         data centers rather than geographic areas",
+            "the conversion of Cloudflare regions ({}) is approximate, because they are groups of \
+             data centers rather than geographic areas",
             format_truncated_list(region_pools.iter().map(|(code, _)| code))
         );
-        let hint = "each region is approximated by the countries near its data centers, so \
-         review the generated rules; the `WNAM` region requires GeoIP data that \
-         includes states and provinces";
+        let hint = "each region is imported as a list of countries near its data centers; review the \
+             generated rules, and note that the `WNAM` region requires GeoIP data with states and \
+             provinces";
         diagnostics.push(balancer.warning(message, hint));
     }
     rules

@@ -36,8 +36,8 @@ pub(super) fn import_resource(
         let message = format!("`{owner}` is proxied by Cloudflare, but steerdns does not proxy traffic");
         diagnostics.push(value.warning(
             message,
-            "clients will connect directly to the origin servers, which exposes their \
-         addresses and sends them all traffic",
+            "clients will connect directly to the origin servers, so the origin addresses become \
+             public and the servers receive all traffic",
         ));
     }
     if resource.resource_type == BALANCER_TYPES[0] {

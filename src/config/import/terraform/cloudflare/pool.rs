@@ -135,8 +135,8 @@ fn convert_monitor(
     };
     if matches!(kind, CheckKind::Https(..)) && !monitor.is_enabled("allow_insecure") {
         let hint = "the health check is imported with `verify = false`, because Cloudflare origin \
-                    certificates are not publicly trusted; remove this setting if your nodes have publicly \
-                    trusted certificates";
+             certificates are not publicly trusted; remove `verify = false` if your nodes have \
+             publicly trusted certificates";
         diagnostics.push(
             monitor.warning(
                 "the monitor verifies TLS certificates, but the imported health check does not",

@@ -216,8 +216,8 @@ fn describe_spread(SpreadChange { before, after }: SpreadChange) -> String {
     let value =
         if before == after { format!("is {after}") } else { format!("changes from {before} to {after}") };
     format!(
-        "`spread_answers` {value}; resolvers shuffle records, so a client may use any cluster that its \
-         answer lists"
+        "`spread_answers` {value}; resolvers shuffle records, so a client may connect to any cluster \
+     in the DNS answer"
     )
 }
 
