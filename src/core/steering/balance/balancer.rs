@@ -357,6 +357,54 @@ mod tests {
         }
     }
 
+    /// Returns the load of cluster 0 in each minute of an hour, for `clients` given as a preference list and
+    /// its demand. Clusters 0 and 1 have a capacity of 100 and report their load, and cluster 1 fails after
+    /// ten minutes. Cluster 2 is a CDN that sends no reports.
+    fn simulate_cdn_overflow(clients: &[(&[ClusterId], f64)]) -> Vec<f64> {
+        let (up, down) = ([u64::MAX], [0]);
+        let costs = [10.0, 110.0, 110.0];
+        let lists: Vec<_> = clients
+            .iter()
+            .map(|(ids, _)| WeightedList::new(ids, &costs[..ids.len()], 0.5, 0).unwrap())
+            .collect();
+        let report = |load: f64| Some(UtilizationReport { utilization: load / 100.0, age: Duration::ZERO });
+        let mut balancer = LoadBalancer::new(BalanceConfig::default());
+        let mut history = Vec::new();
+        for minute in 0..60 {
+            let is_up = [true, minute < 10, true];
+            let mut loads = [0.0; 3];
+            for (list, (ids, demand)) in clients.iter().enumerate() {
+                for slot in 0..64 {
+                    let start = usize::from(balancer.table().start_rank(list, slot));
+                    let chosen = ids[start..].iter().find(|id| is_up[usize::from(id.0)]).unwrap();
+                    loads[usize::from(chosen.0)] += demand / 64.0;
+                }
+            }
+            let (open_slots, second_report) = if is_up[1] { (&up, report(loads[1])) } else { (&down, None) };
+            let clusters = [
+                ClusterCapacity::new(100.0, &up, report(loads[0])).unwrap(),
+                ClusterCapacity::new(100.0, open_slots, second_report).unwrap(),
+                ClusterCapacity::new(200.0, &up, None).unwrap(),
+            ];
+            balancer.step(&BalanceInput::new(&lists, &clusters).unwrap(), Duration::from_secs(60));
+            history.push(loads[0]);
+        }
+        history
+    }
+
+    #[test]
+    fn full_cluster_overflows_to_cdn_without_reports() {
+        let loads = simulate_cdn_overflow(&[(&[ClusterId(0), ClusterId(2)], 140.0)]);
+        assert!(loads[30..].iter().all(|load| (75.0..98.0).contains(load)), "{loads:?}");
+    }
+
+    #[test]
+    fn overflow_to_cdn_continues_after_reports_of_failed_cluster_are_forgotten() {
+        let (first, second) = ([0, 1, 2].map(ClusterId), [1, 0, 2].map(ClusterId));
+        let loads = simulate_cdn_overflow(&[(&first, 50.0), (&second, 70.0)]);
+        assert!(loads[30..].iter().all(|load| (75.0..98.0).contains(load)), "{loads:?}");
+    }
+
     #[test]
     fn slots_prices_and_learned_demand_survive_renumbering() {
         let (up, down) = ([u64::MAX], [0]);

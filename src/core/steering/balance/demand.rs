@@ -149,6 +149,15 @@ impl DemandEstimator {
         self.report_history[cluster].since_last_report.is_some()
     }
 
+    /// Returns whether `cluster` takes `list`'s clients on behalf of a cluster whose load is known: the first
+    /// one in the list that is open.
+    fn is_overflow_target(&self, input: &BalanceInput<'_>, list: usize, cluster: usize) -> bool {
+        let list = &input.lists()[list];
+        let is_open = |index: &usize| input.clusters()[*index].open_slots(list.pool_kind()) != 0;
+        let first_open = list.clusters().iter().map(|id| usize::from(id.0)).find(is_open);
+        is_open(&cluster) && first_open.is_some_and(|first| self.is_load_known(first))
+    }
+
     /// Corrects the estimated demand of each preference list's clients by comparing the load that clusters
     /// report with the load expected from `placements`. `elapsed` is the time since the previous call.
     pub(super) fn update_from_reports(
@@ -219,6 +228,9 @@ impl DemandEstimator {
                     (gain * (factor - 1.0), gain * observed * (1.0 - self.confidence[list]))
                 }
                 LoadEvidence::Unchanged => (0.0, 0.0),
+                // Overflow to a cluster without reports, such as a CDN, must not undo what the full cluster
+                // reports about the same list. It would seem emptier than it is, and stay overloaded.
+                LoadEvidence::NotReporting if self.is_overflow_target(input, list, cluster) => (0.0, 0.0),
                 LoadEvidence::NotReporting => (
                     step_gain * (self.assumed_rates[list] / rates[list] - 1.0),
                     -step_gain * self.confidence[list],
