@@ -121,7 +121,7 @@ impl LiveDrillReport {
             ("time until suspect", seconds(self.suspect_s)),
             ("time until down", seconds(self.down_s)),
             ("time until removed from rotation", seconds(self.removed_s)),
-            ("last DNS response with a failed node", seconds(self.last_answer_s)),
+            ("last DNS response that included a failed node", seconds(self.last_answer_s)),
             ("time until cached answers expire", seconds(self.last_cached_s)),
             ("lowest TTL of the affected services", ttl),
             ("recovery time after the drill ended", seconds(self.recovery_s)),

@@ -83,20 +83,23 @@ pub(super) fn guess_site_location(
         return guess((city.point(), format!("{}, inferred from the name", city.name)), true);
     }
     let candidate = preferred_area.map(|(code, point)| {
-        (point, format!("guessed as {code}, because clients in that area are routed to this cluster first"))
+        (
+            point,
+            format!("assumed to be {code}, because clients in that area are routed to this cluster first"),
+        )
     });
     let candidate = candidate.or_else(|| {
         let country = registered?;
         Some((
             countries::country_point(country)?,
-            format!("guessed as {country}, because the addresses are registered in that country"),
+            format!("assumed to be {country}, because the addresses are registered in that country"),
         ))
     });
     let candidate = candidate.or_else(|| {
         let continent = continent?;
         Some((
             population_center(continent),
-            format!("guessed as the population center of continent {}", continent.code()),
+            format!("assumed to be the population center of continent {}", continent.code()),
         ))
     });
     guess(

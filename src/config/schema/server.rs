@@ -311,9 +311,9 @@ static HTTPS: TableSchema = TableSchema::new(&[
         "client_header",
         Enum(&enum_keywords(&ClientHeader::ALL)),
         "",
-        "HTTP header that contains the client's address. Choose the header that your proxy sets, because \
-         clients can forge the other one. By default, both `Forwarded` and `X-Forwarded-For` are \
-         accepted, and a request in which they disagree is denied any access that depends on its address.",
+        "HTTP header that contains the client's address, either `Forwarded` or `X-Forwarded-For`. Choose the \
+         header that your proxy sets, because clients can forge the other one. By default, both headers are \
+         accepted. If they disagree, the request is not granted access based on the client's address.",
     ),
     optional_key("idle", Duration("1s", "1h"), "60s", "Time after which an idle connection is closed."),
     optional_key(

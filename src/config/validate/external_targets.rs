@@ -172,7 +172,7 @@ fn check_conflicting_records(
                 non_alias_target(record).and_then(|target| aliases.get_key_value(&target))
             {
                 let message = format!(
-                    "{type_name} record must not point to `{target}`, which answers with a CNAME (RFC \
+                    "{type_name} record must not point to `{target}`, which is served as a CNAME (RFC \
                      2181 §10.3)"
                 );
                 let diagnostic = Diagnostic::error(span.clone(), message)

@@ -205,7 +205,7 @@ fn write_balance_metrics(text: &mut Exposition, balance: &BalanceStats) {
     let mut loss = text.family(
         "steerdns_way_loss_ratio",
         MetricKind::Gauge,
-        "Fraction (0 to 1) of a cluster's probes that lost a packet. `family` is `ipv4` or `ipv6`.",
+        "Fraction (0 to 1) of a cluster's probes that experienced packet loss. `family` is `ipv4` or `ipv6`.",
     );
     for (labels, path) in paths() {
         loss.add_sample(&labels, f64::from(path.loss));
