@@ -291,7 +291,7 @@ fn invalid_flags_are_reported_with_a_hint_and_nothing_is_written() {
         ("--cluster sin", 2, "expected NAME=NODES"),
         ("--cluster sin=", 2, "at least one node"),
         ("--cluster sin=192.0.2.1:80", 2, "use `192.0.2.1`"),
-        ("--cluster sin=127.0.0.1", 2, "such as `192.0.2.11@127.0.0.1:8011`"),
+        ("--cluster sin=127.0.0.1", 2, "`192.0.2.11@127.0.0.1:8011`"),
         ("--cluster sin=192.0.2.1 --place sim=Paris", 2, "--place sim: unknown cluster"),
         ("--cluster sin=192.0.2.1 --place sin=103.82,1.35", 2, "latitude first, as in `1.35,103.82`"),
         ("--cluster sin=192.0.2.1 --service play=hls", 2, "require the path of a stream"),
