@@ -165,8 +165,8 @@ fn validate_playlist(
     let (stale_for, max_age) = (format_seconds(stale_for), format_seconds(max_age));
     if let [first, second, ..] = stale_sequences[..] {
         let reason = format!(
-            "has not advanced for {stale_for} (limit {max_age}); the server alternates between stale copies \
-             of the playlist, one ending before segment {first} and another before segment {second}"
+            "has not advanced for {stale_for} (limit {max_age}); the server alternates between stale \
+             playlists that end before segments {first} and {second}"
         );
         return Err(ProbeError::at_layer(LAYER, reason));
     }
@@ -308,8 +308,7 @@ mod tests {
         let observations: Vec<_> =
             (0..9).map(|second| (second, media_playlist(117 + second % 2, 3, 0))).collect();
         let expected = "playlist: has not advanced for 8.0 s (limit 6.0 s); the server alternates between \
-                        stale copies of the playlist, one ending before segment 120 and another before \
-                        segment 121";
+                        stale playlists that end before segments 120 and 121";
         let failures = collect_failures(&hls_check(None), &observations);
         assert!(failures[..7].iter().all(Option::is_none), "{failures:?}");
         assert_eq!(failures[8].as_deref(), Some(expected));

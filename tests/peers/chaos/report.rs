@@ -141,7 +141,7 @@ impl ChaosLog<'_> {
             }
             for failure in failures {
                 let (since, until) = self.parse_interval(failure);
-                let is_hold_down = failure["notes"].to_string().contains("no longer needed");
+                let is_hold_down = failure["notes"].to_string().contains("removed from rotation again");
                 let is_caused = |&(from, until): &TimeInterval| match is_hold_down {
                     true => from < since,
                     false => self.is_near(since, (from, until + PARTIAL_FAILURE_DELAY)),
