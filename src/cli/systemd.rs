@@ -10,7 +10,8 @@ use steerdns_server::Server;
 /// How often the status line is refreshed, unless the watchdog requires a shorter interval.
 const STATUS_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Sends a notification. On failure, the service keeps running, and systemd's timeouts apply.
+/// Sends `states` to systemd with `sd_notify`. A failure is only logged: the server keeps running, and
+/// systemd's timeouts apply.
 fn send_notification(states: &[NotifyState<'_>]) {
     if let Err(error) = notify(states) {
         tracing::warn!(target: "steerdns::cli::systemd", "failed to notify systemd: {error}");

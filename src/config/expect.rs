@@ -183,8 +183,8 @@ fn reject_node_selectors(selectors: &[SpannedValue<NodeSelector>], diagnostics: 
     );
 }
 
-/// Builds the error for an expectation whose `gets` list names a node, where only clusters and regions are
-/// allowed.
+/// Builds the error for an `[[expect]]` assertion whose `gets` list (where the answer must come from) names a
+/// node. Only clusters and regions are allowed there.
 pub(crate) fn node_in_gets_error(node: &NodeSelector, span: SourceSpan) -> Diagnostic {
     let message = format!("`{node}` is a node, but `gets` accepts only clusters and regions");
     Diagnostic::error(span, message)

@@ -40,7 +40,8 @@ impl SlowPathSender {
 }
 
 impl SlowPathJob {
-    /// Creates a job that passes the response to `query`, if any, to `send_response`.
+    /// Wraps a DNS `query` that cannot be answered immediately as a job for the background task that answers
+    /// it later. That task passes the response, if any, to `send_response`.
     pub(crate) fn new(
         query: DeferredQuery,
         endpoints: ExchangeEndpoints,

@@ -113,6 +113,8 @@ impl HickoryAdapter {
 
 #[async_trait::async_trait]
 impl RequestHandler for HickoryAdapter {
+    /// Answers a DNS request that hickory-server received with this server's own query handler, and sends the
+    /// response, if any, through `handle`.
     async fn handle_request<H: ResponseHandler, T: Time>(
         &self,
         request: &Request,

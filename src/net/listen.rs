@@ -38,8 +38,8 @@ pub fn bind_nonlocal(address: SocketAddr, udp_count: usize, tcp_count: usize) ->
     bind_with_retries(address, udp_count, tcp_count, true)
 }
 
-/// Binds the sockets. For port 0, retries until the chosen port is free for both UDP and TCP. `freebind`
-/// allows a nonlocal address.
+/// Binds `udp_count` UDP sockets and `tcp_count` TCP listeners to `address`. For port 0, retries until the
+/// chosen port is free for both UDP and TCP. `freebind` allows a nonlocal address.
 fn bind_with_retries(
     address: SocketAddr,
     udp_count: usize,

@@ -51,6 +51,7 @@ impl HandlerPanicGuard {
 }
 
 impl Drop for HandlerPanicGuard {
+    /// Marks the current thread as no longer running the query handler.
     #[inline]
     fn drop(&mut self) {
         IN_HANDLER.set(false);
@@ -87,8 +88,9 @@ pub struct HandlerPanicLog(Mutex<HashSet<Option<String>>>);
 const MAX_LOGGED_LOCATIONS: usize = 100;
 
 impl HandlerPanicLog {
-    /// Logs this thread's last handler panic with the packet that caused it, unless its source location was
-    /// logged before. `buf` is the partly overwritten packet buffer.
+    /// Logs this thread's last panic in the DNS query handler with the query that caused it, unless its
+    /// source location was logged before. The query is reconstructed from `packet` (its saved header and
+    /// tail) and `buf`, which the response has partly overwritten.
     #[cold]
     pub(crate) fn log_panic(&self, packet: &SavedPacket, buf: &[u8]) {
         if let Some(description) = self.take_new_panic() {

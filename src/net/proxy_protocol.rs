@@ -40,8 +40,9 @@ pub(crate) async fn read_proxy_header(stream: &mut TcpStream) -> io::Result<Opti
     if peeked.first() == V2_SIGNATURE.first() { read_v2_header(stream).await } else { Ok(None) }
 }
 
-/// Parses the client from a v1 header after its signature, such as `TCP4 198.51.100.7 192.0.2.1 12345 443`.
-/// Returns `None` if it is malformed, and `Some(None)` for `UNKNOWN`.
+/// Parses the client's address from a PROXY protocol v1 header after its signature, such as
+/// `TCP4 198.51.100.7 192.0.2.1 12345 443`. Returns `None` if it is malformed, and `Some(None)` for
+/// `UNKNOWN`.
 fn parse_v1_line(line: &[u8]) -> Option<Option<SocketAddr>> {
     let mut fields = std::str::from_utf8(line).ok()?.split(' ');
     if fields.next()? == "UNKNOWN" {
@@ -93,7 +94,9 @@ pub(crate) fn client_from_forwarded<'h>(
     find_client_hop(hops, proxies)
 }
 
-/// Like [`client_from_forwarded`], but for `X-Forwarded-For` headers.
+/// Returns the client's address from the values of `X-Forwarded-For` headers: the last address that is not in
+/// the trusted `proxies`, or the first if all are. Returns `None` if there is no address or it reaches an
+/// invalid one. See [`client_from_forwarded`] for `Forwarded` headers.
 pub(crate) fn client_from_x_forwarded_for<'h>(
     headers: impl DoubleEndedIterator<Item = &'h str>,
     proxies: &[Prefix],
@@ -117,7 +120,8 @@ fn find_client_hop(hops: impl Iterator<Item = Option<IpAddr>>, proxies: &[Prefix
     client
 }
 
-/// Parses an address with an optional port, such as `192.0.2.1:80` or `[2001:db8::1]`.
+/// Parses the IP address in one element of an HTTP forwarding header, such as `192.0.2.1:80` or
+/// `[2001:db8::1]`, ignoring any port.
 fn parse_hop_address(text: &str) -> Option<IpAddr> {
     let bare = text.strip_prefix('[').and_then(|rest| rest.split_once(']')).map(|(address, _)| address);
     let bare = bare.or_else(|| text.split(':').next().filter(|_| text.matches(':').count() == 1));

@@ -180,7 +180,8 @@ struct QuicConnectionSlot {
 }
 
 impl QuicConnectionSlot {
-    /// Counts a newly accepted connection of `client`. Does not check the client's limit.
+    /// Counts a newly accepted QUIC connection toward the per-client limit until the returned guard is
+    /// dropped. `client` is the key derived from the client's address. Does not check the limit.
     fn new(state: &Rc<QuicEndpointState>, client: u128) -> QuicConnectionSlot {
         *state.connections_per_client.borrow_mut().entry(client).or_default() += 1;
         state.connection_counters.accepted.increment();
@@ -189,6 +190,7 @@ impl QuicConnectionSlot {
 }
 
 impl Drop for QuicConnectionSlot {
+    /// Counts the QUIC connection as closed, and removes it from its client's number of open connections.
     fn drop(&mut self) {
         self.state.connection_counters.closed.increment();
         if let Entry::Occupied(mut entry) = self.state.connections_per_client.borrow_mut().entry(self.client)
@@ -222,7 +224,8 @@ async fn serve_connection(incoming: Incoming, slot: QuicConnectionSlot) {
     connection.close(NO_ERROR, b"");
 }
 
-/// Reads and answers the query on one stream. An error is the code with which to close the connection.
+/// Reads and answers the DNS query on one DNS over QUIC stream. An error is the code with which to close the
+/// connection.
 async fn serve_stream(
     connection: &Connection,
     mut send: SendStream,
@@ -253,8 +256,8 @@ async fn serve_stream(
     Ok(())
 }
 
-/// Reads a stream to its end. Returns `None` if it is canceled or too long. Copies each chunk, since holding
-/// it would retain the whole datagram that it arrived in.
+/// Reads a QUIC stream to its end. Returns `None` if it is canceled or longer than a query may be. Copies
+/// each chunk, since holding it would retain the whole datagram that it arrived in.
 async fn read_stream_to_end(receive: &mut RecvStream) -> Option<Vec<u8>> {
     let (mut bytes, mut chunk) = (Vec::new(), [0; 512]);
     while let Some(len) = receive.read(&mut chunk).await.ok()? {
@@ -266,8 +269,8 @@ async fn read_stream_to_end(receive: &mut RecvStream) -> Option<Vec<u8>> {
     Some(bytes)
 }
 
-/// Strips the length prefix from a stream's `bytes`. Returns `None` unless they are exactly one query with ID
-/// 0 and no edns-tcp-keepalive option (RFC 9250 §4.2.1, §5.5.2).
+/// Strips the length prefix from the `bytes` of a DNS over QUIC stream. Returns `None` unless they are
+/// exactly one query with ID 0 and no edns-tcp-keepalive option (RFC 9250 §4.2.1, §5.5.2).
 fn extract_query(bytes: &[u8]) -> Option<&[u8]> {
     let (prefix, query) = bytes.split_first_chunk::<2>()?;
     let is_complete = usize::from(u16::from_be_bytes(*prefix)) == query.len();

@@ -91,13 +91,14 @@ impl CertResolver {
 }
 
 impl ResolvesServerCert for CertResolver {
+    /// Returns the currently loaded TLS certificate regardless of SNI, or `None` if none has been loaded.
     fn resolve(&self, _hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         self.current.load_full()
     }
 }
 
 impl fmt::Debug for CertResolver {
-    /// Omits the key.
+    /// Formats only the file paths, omitting the private key.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("CertResolver").field("files", &self.paths).finish_non_exhaustive()
     }

@@ -64,7 +64,8 @@ impl Server {
         self.handle.context.stats.https_addresses()
     }
 
-    /// Returns the cell that holds the current snapshot.
+    /// Returns the shared cell that holds the current snapshot, the immutable state from which queries are
+    /// answered.
     pub fn snapshot_cell(&self) -> &Arc<SnapshotCell> {
         &self.handle.context.snapshot_cell
     }

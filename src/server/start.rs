@@ -283,11 +283,10 @@ pub fn start_with_early_server(
     })
 }
 
-/// Checks the system clock against the state directory, moves damaged files aside, and starts two writer
-/// threads.
-///
-/// Returns the state writer and the writer of the last good configuration. They are separate because copying
-/// the configuration can be slow, and overrides must not wait for it.
+/// Checks the system clock against the state directory, moves damaged files aside, and starts two background
+/// file writers. Returns the one for state files, then the one for the copy of the last good configuration.
+/// They are separate because copying the configuration can be slow, and saving an operator's override (such
+/// as a drain) must not wait for it.
 fn open_state_dir(state_dir: &Path, stats: &Arc<ServerStats>) -> (Arc<StateWriter>, Arc<StateWriter>) {
     clock_check::check_clock_at_startup(state_dir, stats);
     for CorruptStateFile { file, reason, impact: lost } in
@@ -406,8 +405,8 @@ fn init_removal_guard(
     (removal_guard, alert_inputs)
 }
 
-/// Logs the configuration's warnings, notes and failed expectations. Returns whether all expectations are
-/// met.
+/// Logs the configuration's warnings, notes and failed expectations (the operator's assertions about how
+/// clients are routed). Returns whether all expectations are met.
 fn log_load_diagnostics(loaded: &LoadedConfig) -> bool {
     let (notes, warnings): (Vec<Diagnostic>, Vec<Diagnostic>) =
         loaded.diagnostics.iter().cloned().partition(|diagnostic| diagnostic.severity == Severity::Note);

@@ -152,6 +152,8 @@ impl StateWriter {
 struct WriterExitGuard<'f>(&'f WriteQueue);
 
 impl Drop for WriterExitGuard<'_> {
+    /// Marks the state file writer thread as exited and discards its pending writes, which wakes any callers
+    /// that wait for them.
     fn drop(&mut self) {
         let mut state = self.0.lock();
         state.has_exited = true;

@@ -48,7 +48,8 @@ pub(crate) enum StrictLevel {
 }
 
 impl StrictLevel {
-    /// Returns the lowest severity that fails the check at this strictness level.
+    /// Returns the lowest diagnostic severity that makes `steerdns check` fail at this `--strict` level.
+    /// Without `--strict` (`None`), only errors do.
     fn failing_severity(level: Option<StrictLevel>) -> Severity {
         match level {
             None => Severity::Error,
@@ -71,7 +72,8 @@ pub(crate) enum DiagnosticFormatArg {
 }
 
 impl DiagnosticFormatArg {
-    /// Returns the corresponding format for [`render::render_diagnostics`], with color on a terminal.
+    /// Converts this command-line choice into the output format for [`render::render_diagnostics`]. The full
+    /// format is colored on a terminal.
     pub(crate) fn to_render_format(self, is_terminal: bool) -> render::DiagnosticFormat {
         match self {
             DiagnosticFormatArg::Full if is_terminal => render::DiagnosticFormat::Colored,

@@ -249,7 +249,9 @@ impl DiffArgs {
         regressions
     }
 
-    /// Returns the reasons why the --fail-if options reject `change`.
+    /// Returns a message for each `--fail-if` option of `steerdns diff` that the configuration `change`
+    /// violates: too much traffic moves to another cluster, or a guarantee, such as an expected answer, is
+    /// broken.
     fn threshold_violations(&self, change: &ChangeReport) -> Vec<String> {
         let mut violations = Vec::new();
         if let Some(service) = change.most_moved_group() {
@@ -294,8 +296,9 @@ impl ConfigVersion {
         DiffSide { snapshot: &simulation.snapshot, locations, zones, format_record: &render::format_record }
     }
 
-    /// Loads and compiles the configuration at `config` from `disk`. Files that come from a git repository
-    /// are read from the working copy `tree`.
+    /// Loads and compiles one of the two configurations that `steerdns diff` compares, reading the
+    /// steerdns.toml at `config` from `disk`. Files that come from a git repository are read from the working
+    /// copy `tree`.
     fn load(config: &Path, tree: Option<&Path>, disk: FileSystem<'_>) -> Result<ConfigVersion, String> {
         let (zones, queries) = (Cell::default(), Cell::default());
         let adjust = |validated: &mut ValidatedConfig| {
@@ -344,8 +347,8 @@ impl ConfigVersion {
     }
 }
 
-/// Returns a message for each service, by name, whose worst-case detection time for a silent node failure
-/// exceeds its TTL.
+/// Returns a message for each service in the compiled configuration `plan` whose health checks may take
+/// longer than its TTL to detect an unresponsive node. The messages are keyed by the service's DNS name.
 fn slow_detection_services(plan: &Plan) -> BTreeMap<String, String> {
     let services = plan.services.iter().filter(|service| !service.is_exposed);
     let slow = services.filter_map(|service| {

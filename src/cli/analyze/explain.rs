@@ -83,8 +83,9 @@ impl ExplainArgs {
         }
     }
 
-    /// Returns the formatted explanation. Uses the running server if possible, and otherwise, or with --down
-    /// or --offline, computes it from the configuration.
+    /// Returns the formatted explanation of which DNS answer the client in `request` gets, and why. Asks the
+    /// running server if possible, and otherwise, or with --down or --offline, computes it from the
+    /// configuration.
     fn build_explanation(&self, request: &ExplainRequest) -> Result<String, String> {
         if self.down.is_empty() && !self.offline {
             match self.server.get(&format!("/explain?{}", request.to_query_string())) {

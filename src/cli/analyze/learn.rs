@@ -56,7 +56,8 @@ struct BuiltTable {
 /// The recommended `rtt_margin` for a learned table.
 const RECOMMENDED_RTT_MARGIN: Duration = Duration::from_millis(5);
 
-/// Parses the value of --recent, which must be between one minute and 24 hours.
+/// Parses `steerdns learn --recent`, the period at the end of the access logs in which to look for unusually
+/// slow routes. It must be between one minute and 24 hours.
 fn parse_recent_window(text: &str) -> Result<Duration, String> {
     let parsed = duration::parse_duration(text).filter(|length| (60..=86_400).contains(&length.as_secs()));
     parsed.ok_or_else(|| "expected a duration from `1m` to `24h`, such as `1h`".into())

@@ -75,8 +75,9 @@ pub(crate) struct AccessLogReader<'i> {
 }
 
 impl<'i> AccessLogReader<'i> {
-    /// Creates a reader for the logs of `inventory`'s clusters. Reads the clock once, to detect timestamps in
-    /// the future.
+    /// Creates a reader that collects round-trip time samples from the access logs of the configured clusters
+    /// in `inventory`. `recent` is the period at the end of the logs in which to look for unusually slow
+    /// routes. Reads the clock once, to detect timestamps in the future.
     pub(crate) fn new(inventory: &'i Inventory, recent: Duration) -> AccessLogReader<'i> {
         let clusters = (0..).map(ClusterId).zip(&inventory.clusters).map(|(id, cluster)| (&*cluster.key, id));
         let seconds = |time: Duration| u32::try_from(time.as_secs()).unwrap_or(u32::MAX);

@@ -34,8 +34,8 @@ pub(crate) struct SimulationBaseline {
 }
 
 impl SimulationBaseline {
-    /// Creates the starting state for failure simulations of `plan`: the nodes that `down` selects are down,
-    /// and all others are up.
+    /// Creates the starting state for failure simulations of the compiled configuration `plan`: the nodes
+    /// that `down` selects are down, and all others are up.
     pub(crate) fn new(plan: &Arc<Plan>, down: &[NodeSelector]) -> SimulationBaseline {
         let now = Instant::now();
         let is_down = |target: &ProbeTarget| {
@@ -114,8 +114,8 @@ impl FailureSimulator<'_> {
         }
     }
 
-    /// Returns the snapshot that the server would answer from if the nodes that `kill` selects failed, in
-    /// addition to those already down.
+    /// Returns the snapshot (the health and routing state that queries are answered from) that would result
+    /// if the nodes that `kill` selects failed, in addition to those already down.
     fn snapshot_after_failure(&self, kill: &[NodeSelector]) -> Snapshot {
         let inventory = &self.baseline.snapshot.plan.inventory;
         let is_down =

@@ -23,29 +23,32 @@ pub(crate) struct ChangeArgs {
 }
 
 impl ChangeArgs {
-    /// Returns the operator's name. If it is unknown, returns an empty string, and the server uses the user
-    /// ID instead.
+    /// Returns the name of the person to record as the author of a change: `--who`, or else the login name.
+    /// If it is unknown, returns an empty string, and the server uses the user ID instead.
     pub(crate) fn operator_name(&self) -> String {
         self.who.clone().unwrap_or_else(login_name)
     }
 
-    /// Returns the client for the selected server.
+    /// Returns the control socket client for the running server that the command line selects.
     pub(super) fn server(&self) -> &ControlClient {
         &self.server
     }
 
-    /// Checks that the server has nodes that match the selector `target`.
+    /// Checks with the running server that `target`, a cluster, node or region given on the command line,
+    /// matches at least one node.
     pub(crate) fn validate_target(&self, target: &str) -> Result<(), ControlError> {
         self.server.get(&format!("/nodes?{}", encode_query([("target", target)]))).map(drop)
     }
 
-    /// Sends a POST request, and returns the reply.
+    /// Sends `request` as JSON in a POST to `path` on the running server's control socket, and returns the
+    /// reply body.
     pub(crate) fn post(&self, path: &str, request: &impl Serialize) -> Result<String, ControlError> {
         let body = serde_json::to_string(request).unwrap_or_default();
         self.server.send_request("POST", path, body)
     }
 
-    /// Sends a POST request, and prints its outcome.
+    /// Sends `request` as JSON in a POST to `path` on the running server's control socket, and prints the
+    /// outcome.
     pub(crate) fn post_and_print(&self, path: &str, request: &impl Serialize) -> ExitCode {
         self.print_reply(self.post(path, request))
     }
@@ -56,7 +59,8 @@ impl ChangeArgs {
         self.print_reply(self.server.send_request("DELETE", &uri, String::new()))
     }
 
-    /// Prints the outcome of a change, or reports why it failed.
+    /// Prints the outcome in the server's JSON `reply` to a change request, such as a drain or a rollback, or
+    /// reports why the request failed.
     pub(crate) fn print_reply(&self, reply: Result<String, ControlError>) -> ExitCode {
         match reply {
             Ok(reply) => self.print_outcome(&reply),
@@ -73,7 +77,8 @@ impl ChangeArgs {
         }
     }
 
-    /// Prints a message of the command itself in the same format as the outcome of a change.
+    /// Prints a locally generated `message` as if it were the server's reply to a change request: as plain
+    /// text, or as `{"outcome": …}` with `--format json`.
     pub(super) fn print_message(&self, message: &str) {
         self.print_outcome(&serde_json::json!({ "outcome": message }).to_string());
     }

@@ -36,8 +36,8 @@ pub(crate) struct DrainArgs {
 }
 
 impl DrainArgs {
-    /// Sets the override `verdict`, which is `drain` or `down`, on each target. With `--wait`, then waits
-    /// until the nodes of all targets can be stopped.
+    /// Takes each target (a cluster, node or region) out of DNS answers by forcing its state to `verdict`,
+    /// which is `drain` or `down`. With `--wait`, then waits until all of these nodes are safe to stop.
     pub(crate) fn run(self, verdict: &str) -> ExitCode {
         if !self.wait {
             return self.set.run(verdict);
@@ -65,8 +65,11 @@ impl DrainArgs {
         }
     }
 
-    /// Sets the override for one target, unless it is already in effect: setting it again would restart the
-    /// wait. Prints the outcome, and returns the override.
+    /// Forces the nodes that `target` selects into the state `verdict` (`drain` or `down`), unless such an
+    /// override is already in effect: setting it again would restart the wait until they are safe to stop.
+    /// Prints the outcome, and returns the override.
+    ///
+    /// If the server `is_in_fleet` (shares state with other servers), only a fleet-wide override is reused.
     fn ensure_override(
         &self,
         target: &str,
@@ -104,8 +107,9 @@ impl DrainArgs {
         }
     }
 
-    /// Returns whether an existing override of the same target and kind is in effect, and has the duration
-    /// that `--for` requests, if any.
+    /// Returns whether `entry`, an existing health override that forces the same state on the same nodes,
+    /// makes a new one unnecessary: it is in effect, and has the duration that `--for` requests, if any.
+    /// Always returns `false` with `--at`.
     fn is_satisfied_by(&self, entry: &OverrideStatus) -> bool {
         let has_requested_length = self.set.length.as_deref().is_none_or(|length| {
             parse_duration(length).zip(entry.ends_in_s).is_some_and(|(length, ends_in_secs)| {
@@ -118,7 +122,8 @@ impl DrainArgs {
     }
 }
 
-/// Returns the overrides of kind `verdict` whose target is exactly `resolved`.
+/// Fetches the running server's health overrides that force the state `verdict`, such as `drain`, on exactly
+/// `resolved`, a node selector spelled as the server lists it.
 fn fetch_overrides(
     server: &ControlClient,
     resolved: &str,
@@ -129,7 +134,8 @@ fn fetch_overrides(
     Ok(overrides)
 }
 
-/// Returns `target` as the server lists it, which is `cluster/node` for a node's name or address.
+/// Returns the node selector `target` as the running server spells it in its list of health overrides. A bare
+/// node name or an address becomes `cluster/node`.
 fn resolve_target(server: &ControlClient, target: &str) -> Result<String, String> {
     let path = format!("/nodes?{}", encode_query([("target", target)]));
     let nodes: Vec<TargetStatus> = server.get_typed(&path)?;

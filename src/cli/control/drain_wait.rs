@@ -30,7 +30,8 @@ pub(super) struct AwaitedOverride {
 }
 
 impl AwaitedOverride {
-    /// Creates the record by which `entry` is found in later lists of overrides.
+    /// Starts tracking `entry`, a `drain` or `down` override that `--wait` waits for. Copies the fields that
+    /// identify it in later replies from the server.
     pub(super) fn from_status(entry: &OverrideStatus) -> AwaitedOverride {
         AwaitedOverride {
             target: entry.target.clone(),
@@ -41,7 +42,8 @@ impl AwaitedOverride {
         }
     }
 
-    /// Returns the progress of this override in the server's list.
+    /// Finds this `drain` or `down` override in the server's current `overrides`, and returns how close its
+    /// nodes are to being safe to stop.
     ///
     /// # Errors
     /// Waiting is futile: the override has ended, or its nodes are in rotation.
@@ -73,7 +75,8 @@ impl AwaitedOverride {
         }
     }
 
-    /// Records `progress`, and returns whether more than its countdown has changed.
+    /// Remembers `progress`, which says how close the drained nodes are to being safe to stop, and returns
+    /// whether it should be printed. A change in only the countdown until DNS caches expire does not count.
     fn record_progress(&mut self, progress: &DrainProgress) -> bool {
         let current = Some(DrainProgress {
             caches_expire: String::new(),
@@ -86,8 +89,8 @@ impl AwaitedOverride {
     }
 }
 
-/// Blocks until the nodes of all `awaited` overrides can be stopped, and prints each change of their
-/// progress.
+/// Blocks until the nodes that the `awaited` overrides took out of DNS answers (with `drain` or `down`) are
+/// safe to shut down, and prints each change in their progress.
 ///
 /// # Errors
 /// The `timeout` has passed, an override has ended, a node is in rotation, or the server is unreachable.
@@ -100,7 +103,8 @@ pub(super) fn wait_until_safe_to_stop(
     block_on(poll_progress(change, &socket, &mut awaited, timeout))?
 }
 
-/// Implements [`wait_until_safe_to_stop`] with requests to the control socket at `socket`.
+/// Polls the control socket at `socket` until the nodes that the `awaited` overrides took out of DNS answers
+/// are safe to shut down, or fails after `timeout`. Implements [`wait_until_safe_to_stop`].
 async fn poll_progress(
     change: &ChangeArgs,
     socket: &Path,
@@ -134,8 +138,9 @@ async fn poll_progress(
     }
 }
 
-/// Prints the progress of each `awaited` override that has changed. Returns one line for each whose nodes
-/// cannot be stopped yet.
+/// Prints how close the nodes of each `awaited` drain or down override are to being safe to shut down,
+/// according to the server's current `overrides`, if that has changed. Returns one line for each override
+/// whose nodes cannot be stopped yet.
 fn report_progress(
     change: &ChangeArgs,
     awaited: &mut [AwaitedOverride],

@@ -106,7 +106,8 @@ fn read_server_config(config: &ConfigArgs) -> Result<ServerConfig, String> {
     })
 }
 
-/// Checks that `name` is a valid server name.
+/// Checks that `name` is valid as the name of a nameserver in a fleet (a group of servers that share state):
+/// letters, digits and hyphens, as in `ns1`.
 fn validate_server_name(name: &str) -> Result<(), String> {
     match invalid_key_reason(name) {
         None => Ok(()),
@@ -130,7 +131,8 @@ fn save_credentials(server: &ServerConfig, credentials: &FleetCredentials) -> Re
     })
 }
 
-/// Creates a fleet with this server as its first member, and returns the text to print.
+/// Creates a fleet (a group of servers that share state) with this server as its first member, and returns
+/// the text to print. `name` defaults to the server's name in `[fleet]`.
 fn init_fleet(name: Option<String>, config: &ConfigArgs) -> Result<String, String> {
     let server = read_server_config(config)?;
     if let Ok(existing) = read_credentials(&server.state) {
@@ -307,7 +309,8 @@ pub(crate) fn format_fleet_status(status: &Value, use_color: bool) -> String {
     format!("{headline}\n\n{table}")
 }
 
-/// Returns the display name for a value of `differ` in the fleet status.
+/// Returns the display name for an `aspect` in which the servers of a fleet disagree, as listed under
+/// `differ` in the fleet status. For example, `files` becomes "configuration".
 fn difference_label(aspect: &str) -> &str {
     match aspect {
         "files" => "configuration",

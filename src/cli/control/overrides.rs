@@ -44,13 +44,14 @@ pub(crate) struct SetOverrideArgs {
 }
 
 impl SetOverrideArgs {
-    /// Asks the running server to override the health of each target with `verdict`: `drain`, `down` or `up`.
+    /// Asks the running server to force each target (a cluster, node or region) into the state `verdict`:
+    /// `drain`, `down` or `up`.
     pub(crate) fn run(self, verdict: &str) -> ExitCode {
         self.for_each_target(|target| self.change.print_reply(self.request_override(target, verdict)))
     }
 
-    /// Calls `set_override` with each target. Changes nothing if one of the targets is invalid, and otherwise
-    /// stops at the first failure.
+    /// Calls `set_override`, which forces a health state, with each cluster, node or region given on the
+    /// command line. Changes nothing if one of them is invalid, and otherwise stops at the first failure.
     pub(super) fn for_each_target(&self, mut set_override: impl FnMut(&str) -> ExitCode) -> ExitCode {
         if self.targets.len() > 1
             && let Err(error) = self.targets.iter().try_for_each(|target| self.change.validate_target(target))
@@ -69,7 +70,8 @@ impl SetOverrideArgs {
         ExitCode::SUCCESS
     }
 
-    /// Sets the override for one target. Prompts if the server requires confirmation, and returns its reply.
+    /// Asks the running server to force the nodes that `target` selects into the state `verdict`: `drain`,
+    /// `down` or `up`. Prompts if the server requires confirmation, and returns its reply.
     pub(super) fn request_override(&self, target: &str, verdict: &str) -> Result<String, ControlError> {
         let mut request = OverrideRequest {
             target: target.into(),
@@ -168,7 +170,8 @@ enum OverridesFormat {
 }
 
 impl ListOverridesArgs {
-    /// Prints the running server's overrides as text, JSON or TOML.
+    /// Prints the running server's health overrides (nodes that an operator forced to `drain`, `down` or
+    /// `up`) as text, JSON or TOML.
     pub(crate) fn run(self) -> ExitCode {
         let overrides = match self.server.get_json("/overrides") {
             Ok(overrides) => overrides.as_array().cloned().unwrap_or_default(),
@@ -215,13 +218,14 @@ pub(crate) fn format_override(entry: &Value) -> String {
     )
 }
 
-/// Returns the seconds until a scheduled override starts, and its formatted start time. Returns `None` if it
-/// is not scheduled.
+/// Returns the seconds until the health override `entry`, from the server's `/overrides` reply, takes effect,
+/// and its formatted start time. Returns `None` if it is not scheduled for later.
 fn scheduled_start(entry: &Value) -> Option<(u64, String)> {
     Some((entry["begins_in_s"].as_u64()?, humanize_rfc3339(entry["begins"].as_str()?)))
 }
 
-/// Formats overrides as clusters.toml keys, newest first, either for a whole cluster or node by node.
+/// Formats the server's health overrides (forced `drain`, `down` or `up` states) as clusters.toml keys,
+/// newest first, either for a whole cluster or node by node.
 ///
 /// In that file, a node's override takes precedence over its cluster's, whichever is newer. So only the
 /// newest override of each node is written, and a node that already has a configured override gets its own

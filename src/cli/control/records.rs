@@ -112,7 +112,7 @@ impl RecordsArgs {
         }
     }
 
-    /// Formats `records` as a table, or as one JSON object per line.
+    /// Formats dynamic DNS records for `steerdns records`: as a table, or as one JSON object per line.
     fn format_records(&self, records: &[ListedRecord]) -> String {
         let row = |record: &ListedRecord| {
             let ListedRecord { name, rtype, ttl_s: ttl_secs, data, by, who, from, at: timestamp, .. } =

@@ -31,7 +31,8 @@ pub(crate) struct RollbackArgs {
 }
 
 impl RollbackArgs {
-    /// Asks the running server to roll back to an earlier commit, or to resume following the repository.
+    /// Asks the running server to roll its configuration back to an earlier Git commit, or to resume
+    /// following the repository.
     pub(crate) fn run(self) -> ExitCode {
         let who = self.change.operator_name();
         let request = RollbackRequest {

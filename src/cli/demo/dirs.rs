@@ -92,12 +92,14 @@ impl DemoDir {
 }
 
 impl Drop for DemoDir {
+    /// Deletes the demo's directory and its contents, ignoring errors.
     fn drop(&mut self) {
         let _ = fs::remove_dir_all(&self.0);
     }
 }
 
-/// Returns the steerdns.toml of each of this user's running demos, ordered by directory number.
+/// Returns the path of steerdns.toml for each `steerdns demo` that this user is running, ordered by the
+/// number that names its directory.
 pub(crate) fn running_demo_configs() -> Vec<PathBuf> {
     let root = demo_root();
     // In a directory that other users can write to, the server could be theirs.
@@ -113,7 +115,7 @@ pub(crate) fn is_example_config(config: &Path) -> bool {
     fs::read(config).is_ok_and(|bytes| bytes == EXAMPLE_FILES[0].1.as_bytes())
 }
 
-/// Returns the parent directory of all of this user's demos.
+/// Returns the per-user temporary directory in which each run of `steerdns demo` gets a subdirectory.
 fn demo_root() -> PathBuf {
     std::env::temp_dir().join(format!("steerdns-demo-{}", rustix::process::geteuid().as_raw()))
 }
@@ -127,7 +129,8 @@ fn is_private_dir(directory: &Path) -> bool {
     })
 }
 
-/// Returns the demo directories under `root`, ordered by number.
+/// Returns the subdirectories of `root` that runs of `steerdns demo` created. Their names are numbers, and
+/// they are returned in that order.
 fn list_demo_dirs(root: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(root).into_iter().flatten().flatten();
     let mut dirs: Vec<(u32, PathBuf)> =

@@ -32,8 +32,8 @@ impl MockNodeSet {
         Ok(MockNodeSet { runtime, has_ipv6, nodes: Mutex::default() })
     }
 
-    /// Starts mock servers for new nodes, and points each address's probes at its own server, whatever port
-    /// the check specifies.
+    /// Starts a local mock server for each node in `inventory` that has none yet, and points the health
+    /// checks of each node address at its own mock, whatever port the check specifies.
     ///
     /// # Errors
     /// No port is free.
@@ -54,8 +54,8 @@ impl MockNodeSet {
         Ok(())
     }
 
-    /// Returns the loopback address that stands in for `address`: IPv6 for IPv6 if available, and IPv4
-    /// otherwise.
+    /// Returns the loopback address on which the demo's mock server for a node's `address` listens: `::1` for
+    /// an IPv6 address if IPv6 is available, and `127.0.0.1` otherwise.
     fn loopback_host(&self, address: &NodeAddress) -> IpAddr {
         match address.ip {
             IpAddr::V6(_) if self.has_ipv6 => Ipv6Addr::LOCALHOST.into(),
@@ -63,12 +63,14 @@ impl MockNodeSet {
         }
     }
 
-    /// Kills, freezes or revives the nodes with these keys.
+    /// Sets whether the demo's mock nodes with these `keys` respond normally (alive), refuse connections
+    /// (killed), or never respond (frozen).
     pub(crate) fn set_state(&self, keys: &[MockNodeKey], state: MockNodeState) {
         let mocks = self.lock_nodes();
         keys.iter().filter_map(|key| mocks.get(key)).for_each(|node| node.set_state(state));
     }
 
+    /// Locks the map of the demo's mock nodes, even if the mutex is poisoned.
     fn lock_nodes(&self) -> MutexGuard<'_, BTreeMap<MockNodeKey, MockNode>> {
         lock_ignore_poison(&self.nodes)
     }

@@ -39,7 +39,8 @@ pub(crate) struct MockNode {
 }
 
 impl MockNode {
-    /// Starts a server on a free port of each host.
+    /// Starts a mock node for the demo's health checks to probe, listening on a free TCP port of each address
+    /// in `hosts`.
     pub(crate) async fn start(hosts: impl Iterator<Item = std::net::IpAddr>) -> io::Result<MockNode> {
         let state = Arc::new(watch::Sender::new(MockNodeState::Alive));
         let mut addresses = Vec::new();
@@ -110,7 +111,8 @@ async fn handle_connection(mut stream: TcpStream) -> io::Result<()> {
     if first == 3 { serve_rtmp(stream).await } else { serve_http(stream).await }
 }
 
-/// Responds with `200` to any request, and with the video segment to requests under `/live`.
+/// Answers one HTTP request to a demo mock node with `200`: a sample video segment for paths under `/live`,
+/// and `ok` otherwise. The caller has already consumed the request's first byte.
 async fn serve_http(mut stream: TcpStream) -> io::Result<()> {
     // `handle_connection` has consumed the first byte.
     match read_request_head(&mut stream).await?.starts_with("ET /live/") {

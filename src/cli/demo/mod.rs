@@ -261,8 +261,8 @@ fn spawn_stdin_reader() -> mpsc::Receiver<String> {
     lines
 }
 
-/// Kills, freezes or revives the nodes that match `target`, and prints how long the answers took to reflect
-/// that.
+/// Makes the demo's mock nodes that the selector `target` matches refuse connections, hang or respond again,
+/// according to `state`. Prints how long DNS answers took to reflect that.
 async fn change_node_state(server: &Server, nodes: &MockNodeSet, target: &str, state: MockNodeState) {
     let keys = match find_nodes(server, target) {
         Ok(keys) => keys,
@@ -289,7 +289,8 @@ async fn change_node_state(server: &Server, nodes: &MockNodeSet, target: &str, s
     ));
 }
 
-/// Returns the keys of the nodes that match the selector `target`.
+/// Returns the cluster name and node name of each demo node that `target`, a cluster, node or region typed by
+/// the user, matches.
 fn find_nodes(server: &Server, target: &str) -> Result<Vec<MockNodeKey>, String> {
     let snapshot = server.snapshot_cell().load();
     let inventory = &snapshot.plan.inventory;
@@ -302,7 +303,7 @@ fn find_nodes(server: &Server, target: &str) -> Result<Vec<MockNodeKey>, String>
     Ok(inventory.clusters.iter().flat_map(cluster_keys).collect())
 }
 
-/// Returns whether any address of the node is currently in rotation.
+/// Returns whether `server` currently gives any address of this demo node to clients in DNS answers.
 fn is_in_rotation(server: &Server, (cluster, node): &MockNodeKey) -> bool {
     let snapshot = server.snapshot_cell().load();
     let mut clusters = snapshot.plan.inventory.clusters.iter().zip(&snapshot.pools);

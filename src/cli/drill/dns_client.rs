@@ -36,7 +36,8 @@ pub(crate) struct AddressAnswer {
 }
 
 impl DrillQuery {
-    /// Parses a query from the server's description of a drill. Returns `None` if it is malformed.
+    /// Builds a DNS query, with its client subnet if any, from a test query that the server chose for a live
+    /// failover drill. Returns `None` if the name or subnet is malformed.
     pub(crate) fn parse(query: &DrillTestQuery) -> Option<DrillQuery> {
         let name = Name::parse(&query.name, Some(&Name::root())).ok()?;
         let rtype = if query.rtype == "A" { rtype::A } else { rtype::AAAA };
@@ -68,7 +69,8 @@ impl DrillClient {
         DrillClient { server, stream: None, id: 0 }
     }
 
-    /// Sends a query. Returns `None` if there is no response, or if it has no addresses.
+    /// Sends a failover drill's test query to the nameserver, retrying once on a new connection, and returns
+    /// the addresses and TTL. Returns `None` if there is no response, or if it has no addresses.
     pub(crate) async fn resolve(&mut self, query: &DrillQuery) -> Option<AddressAnswer> {
         // The server may have closed the connection since the last query. The second attempt opens a new one.
         for _ in 0..2 {
@@ -80,7 +82,8 @@ impl DrillClient {
         None
     }
 
-    /// Sends a query once, connecting if needed. Returns `None` if the server responds with an error.
+    /// Sends a failover drill's test query once over TCP, connecting if needed, and returns the addresses and
+    /// TTL. Returns `None` if the response code is not NOERROR.
     async fn send_query(&mut self, query: &DrillQuery) -> io::Result<Option<AddressAnswer>> {
         self.id = self.id.wrapping_add(1);
         let mut message = query.message.clone();

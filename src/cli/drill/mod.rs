@@ -97,7 +97,7 @@ impl FailureDomain {
     pub(super) const ALL: [FailureDomain; 3] =
         [FailureDomain::Node, FailureDomain::Cluster, FailureDomain::Region];
 
-    /// Returns the lowercase name used in output.
+    /// Returns `node`, `cluster` or `region`, for use in output.
     pub(super) fn as_str(self) -> &'static str {
         match self {
             FailureDomain::Node => "node",
@@ -106,7 +106,8 @@ impl FailureDomain {
         }
     }
 
-    /// Returns one selector for each configured node, cluster or region.
+    /// Returns a selector for every configured node, every cluster or every region, depending on `self`.
+    /// These are the single failures that a drill tries in order to find the worst.
     pub(super) fn selectors(self, inventory: &Inventory) -> Vec<NodeSelector> {
         let clusters = &inventory.clusters;
         let keys: Vec<String> = match self {
@@ -145,6 +146,7 @@ pub(crate) enum DrillError {
 }
 
 impl From<String> for DrillError {
+    /// Wraps an error message as `DrillError::Failed`.
     fn from(message: String) -> DrillError {
         DrillError::Failed(message)
     }
@@ -221,8 +223,9 @@ impl DrillArgs {
         })
     }
 
-    /// Returns the impact of the nodes in `kill` failing together. If `kill` is empty, returns the impact of
-    /// the worst single node, cluster and region failure, or only of the kind that --worst selects.
+    /// Simulates how clients are affected if the nodes in `kill` fail together. If `kill` is empty, returns
+    /// the impact of the worst single node, cluster and region failure, each tagged with its kind, or only of
+    /// the kind that --worst selects. `plan` is the compiled configuration.
     fn compute_impacts(
         &self,
         kill: &[NodeSelector],
@@ -268,7 +271,8 @@ impl DrillArgs {
         print_stdout(text);
     }
 
-    /// Returns the reasons why the --fail-if options reject `impact`.
+    /// Returns a message for each `--fail-if` option that the simulated failure `impact` violates: clients
+    /// get no answer, too many move to another cluster, or a cluster exceeds its capacity.
     fn threshold_violations(&self, impact: &ImpactReport) -> Vec<String> {
         let killed = impact.killed.join(", ");
         let mut violations = Vec::new();
@@ -342,7 +346,8 @@ pub(super) fn check_moved_limit(limit: Option<f64>, moved: f64, subject: &str) -
     ))
 }
 
-/// Fetches how many times the running server has answered with each cluster since it started.
+/// Fetches how many DNS queries the running server has answered with each cluster's addresses since it
+/// started, by cluster name. Fails if there were none.
 pub(super) fn fetch_answer_counts(server: &ControlClient) -> Result<BTreeMap<Arc<str>, u64>, String> {
     let status = server.get_typed("/status")?;
     let counts: BTreeMap<Arc<str>, u64> =

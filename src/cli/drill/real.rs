@@ -93,6 +93,7 @@ impl LiveDrillArgs {
         })
     }
 
+    /// Runs a live failover drill, in which the server at the control `socket` treats some nodes as failed.
     /// Does a dry run, asks for confirmation, starts the drill, and polls until the nodes recover or a signal
     /// arrives.
     async fn execute_drill(
@@ -220,7 +221,8 @@ fn has_recovered(status: &DrillStatus) -> bool {
         && status.targets.iter().all(|times| times.down_secs.is_none() || times.up_secs.is_some())
 }
 
-/// Returns the latest of `times`, or `None` if there are none or one is missing.
+/// Returns the latest of `times`, the seconds into a drill at which each node or address reached some state.
+/// Returns `None` if there are no times, or if any is `None` because that state was never reached.
 fn latest_time(times: impl Iterator<Item = Option<f64>>) -> Option<f64> {
     times.collect::<Option<Vec<f64>>>()?.into_iter().max_by(f64::total_cmp)
 }
@@ -264,9 +266,9 @@ impl DrillMonitor {
         })
     }
 
-    /// Repeats each test query until its answer contains an address that the drill will fail, and records
-    /// whether it did. Tries at most once per slot (an equal share of the clients), because a resolver gets
-    /// the slots' addresses in rotation.
+    /// Repeats each test query of a failover drill until its answer contains an address that the drill will
+    /// fail, and records whether it did. The server splits clients into hash slots, and gives a resolver each
+    /// slot's addresses in turn, so this tries at most once per slot.
     async fn find_affected_answers(&mut self) {
         for stats in &mut self.queries {
             for _ in 0..SLOTS {
@@ -299,7 +301,8 @@ impl DrillMonitor {
         }
     }
 
-    /// Builds and evaluates the final report from the drill's description and its last status.
+    /// Builds the final report of a live failover drill, with its failover and recovery times and whether it
+    /// passed, from the test query results and the server's `description` and last `status` of the drill.
     fn into_report(
         self,
         description: &DrillDescription,

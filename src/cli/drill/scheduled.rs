@@ -130,7 +130,8 @@ impl ScheduledDrillArgs {
     }
 }
 
-/// Sends a test alert through each configured notifier, and returns the results.
+/// Sends a test alert to each configured alert receiver, and returns whether each accepted it. Fails if there
+/// are no receivers.
 fn send_test_alerts(server: &ControlClient) -> Result<Vec<AlertTestResult>, String> {
     let config = server.config_path()?;
     let (alerting, server) = load::read_alert_config(config)
@@ -199,8 +200,8 @@ fn write_report(
     Ok(())
 }
 
-/// Builds the report data from `since_ms` until now, after waiting for this server's history to record the
-/// end of the drill.
+/// Builds the incident report for a failover drill from the servers' history logs, from `since_ms` (Unix
+/// time) until now. First waits for this server's history to record the end of the drill.
 fn collect_report_data(
     server: &ControlClient,
     since_ms: u64,

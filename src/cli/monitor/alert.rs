@@ -45,7 +45,8 @@ struct AlertTestArgs {
 }
 
 impl AlertArgs {
-    /// Sends a test alert and its resolution. Fails unless all tested receivers accept both.
+    /// Runs `steerdns alert test`, which sends a test alert and a "resolved" notification to the configured
+    /// alert receivers. Fails unless all tested receivers accept both.
     pub(crate) fn run(self) -> ExitCode {
         let AlertSubcommand::Test(test) = self.action;
         match test.run() {
@@ -94,8 +95,8 @@ impl AlertTestArgs {
     }
 }
 
-/// Sends a test alert, and its resolution if the receiver gets resolutions. Returns `None` on success, or
-/// else which message failed and why.
+/// Sends a test alert to one alert receiver, followed by a "resolved" notification if it has `send_resolved`
+/// set. Returns `None` on success, or else which message failed and why.
 pub(crate) async fn send_test_alert(notifier: &NotifyDestination) -> Option<(&'static str, String)> {
     let count = if notifier.receiver.send_resolved { 2 } else { 1 };
     for (notification, label) in message::test_notifications(unix_now())

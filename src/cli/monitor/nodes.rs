@@ -71,7 +71,8 @@ fn format_node_table(rows: Vec<Vec<String>>) -> String {
     format_table(&rows, is_color_enabled()).join("\n") + "\n"
 }
 
-/// Formats the unhealthy nodes, and the number of healthy ones.
+/// Formats a table of the nodes that are down or have another problem, followed by the number of healthy
+/// nodes. `targets` has one entry for each health check of each node address.
 fn format_unhealthy_nodes(targets: &[TargetStatus]) -> String {
     let key = |target: &'_ TargetStatus| (Arc::clone(&target.cluster), Arc::clone(&target.node));
     let all: BTreeSet<_> = targets.iter().map(key).collect();

@@ -123,7 +123,8 @@ impl ReportArgs {
     }
 }
 
-/// Reads steerdns.toml on a best-effort basis, because an error in it may be the subject of the report.
+/// Reads steerdns.toml for an incident report on a best-effort basis, because an error in that file may be
+/// the incident being reported.
 pub(crate) fn read_server_config(server: &ControlClient) -> Result<ServerConfig, String> {
     let read = load::read_server_config_lenient(server.config_path()?);
     read.map(|(server, _)| server)
@@ -139,6 +140,7 @@ pub(crate) struct HistoryCollection {
 }
 
 impl HistoryCollection {
+    /// Creates an empty collection of server history logs, for an incident report that covers `period`.
     pub(crate) fn new(period: ReportPeriod) -> HistoryCollection {
         HistoryCollection { period, logs: Vec::new(), missing: Vec::new() }
     }
@@ -148,7 +150,8 @@ impl HistoryCollection {
         IncidentReport::from_logs(&self.logs, &self.missing, self.period)
     }
 
-    /// Adds the history from this server's state directory.
+    /// Adds this server's history log (the recorded events that an incident report is built from), read from
+    /// its state directory. Also adds audit log entries that the history lacks.
     pub(crate) fn add_local(&mut self, server: &ServerConfig) -> Result<(), String> {
         let page = state::read_history_page(&server.state.join(HISTORY_DIR), self.period, 0, usize::MAX)?;
         let mut log = ServerLog::parse(&history_server_name(server), page.lines.as_bytes());
@@ -204,7 +207,8 @@ impl HistoryCollection {
         Ok(())
     }
 
-    /// Adds the missing histories of the other fleet members. The local server fetches them concurrently.
+    /// Adds the history logs of the other servers in the fleet (the group of servers that share state),
+    /// unless already collected for this incident report. The local server fetches them concurrently.
     pub(crate) fn add_fleet(&mut self, server: &ServerConfig) -> Result<(), String> {
         if server.fleet.is_none() {
             return Ok(());
@@ -259,7 +263,8 @@ impl HistoryCollection {
     }
 }
 
-/// Marks a server as currently running, so that the time since its last entry does not count as a gap.
+/// Appends a heartbeat at the current time to a running server's history `log`, so that an incident report
+/// does not count the time since its last entry as a gap.
 fn mark_running(log: &mut ServerLog) {
     let last = log.entries.last().map_or(0, |last| last.ms);
     log.entries

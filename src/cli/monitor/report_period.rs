@@ -68,7 +68,9 @@ pub(crate) fn parse_period(since: &str, until: Option<&str>, now: Duration) -> R
     Ok(ParsedPeriod { period: ReportPeriod { since_ms, until_ms: until_ms.min(now_ms) }, offset_secs })
 }
 
-/// Parses a time, and returns it with its UTC offset, which is `default_offset_secs` unless the text has one.
+/// Parses a `--since` or `--until` value: `now`, a duration before `now` (Unix time), a date, a time of day,
+/// or both. Returns it with its UTC offset in seconds, which is `default_offset_secs` unless the text has
+/// one.
 fn parse_time(text: &str, default_offset_secs: i64, now: Duration) -> Result<(TimeSpec, i64), String> {
     let normalized = text.trim().to_ascii_uppercase();
     let ago = if normalized == "NOW" {

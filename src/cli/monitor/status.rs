@@ -55,8 +55,8 @@ impl StatusArgs {
     }
 }
 
-/// Formats a summary, then tables of problems, affected nodes, overrides, player statistics and clusters.
-/// Omits empty tables.
+/// Formats the text output of `steerdns status`: a summary, then tables of problems, affected nodes, health
+/// overrides, video player statistics and clusters. Omits empty tables.
 fn format_status(status: &status::ServerStatus, use_color: bool) -> String {
     let mut out = format!("{}\n{}\n", status.one_line_summary(), status_text::format_server_line(status));
     if let Some(mode) = &status.udp.xdp {

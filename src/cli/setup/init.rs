@@ -163,8 +163,9 @@ impl InitArgs {
         }
     }
 
-    /// Completes `starter` with prompts or defaults, validates and writes its files, and returns a report of
-    /// what was written.
+    /// Validates and writes the starter configuration of `steerdns init`, and returns a report of what was
+    /// written. First fills the gaps in `starter`: by prompting, or with defaults if the command line
+    /// `has_required_flags`.
     fn generate_files(&self, starter: &mut InitConfig, has_required_flags: bool) -> Result<String, String> {
         if !has_required_flags {
             // Fail before the first prompt, so that the operator's answers are not wasted.

@@ -72,7 +72,8 @@ pub(crate) fn validate_files(dir: &Path, files: &[(PathBuf, String)]) -> Result<
     ))
 }
 
-/// Writes `files` to `dir`, and returns one line for each. An existing file is renamed first.
+/// Writes `files`, each a relative path and its contents, to `dir`, and returns a "wrote …" line for each. An
+/// existing file is first renamed as a backup.
 pub(crate) fn write_files(dir: &Path, files: &[(PathBuf, String)]) -> Result<String, String> {
     let mut report = String::new();
     for (path, text) in files {

@@ -7,7 +7,8 @@ use steerdns_config::init::{InitCluster, InitConfig, InitLocation, input};
 /// The default name of the steered service.
 pub(crate) const DEFAULT_SERVICE: &str = "play";
 
-/// Prompts for each part of `starter` that is still empty.
+/// Asks the user of `steerdns init` for each part of the `starter` configuration that is still empty, such as
+/// the zone, clusters or service.
 pub(crate) fn prompt_for_missing(starter: &mut InitConfig, input: &mut impl BufRead) -> Result<(), String> {
     if starter.zone.is_empty() {
         starter.zone =

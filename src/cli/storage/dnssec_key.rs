@@ -127,7 +127,8 @@ impl KeyArgs {
     }
 }
 
-/// Loads the configuration without GeoIP data.
+/// Loads the server settings and the compiled configuration (`Plan`) for DNSSEC key commands, skipping the
+/// GeoIP data.
 fn load_config(config: &ConfigArgs) -> Result<(ServerConfig, Plan), String> {
     load_without_geo_data(&config.path())
         .ok_or_else(|| "the configuration has errors; run `steerdns check` for details".into())

@@ -15,7 +15,8 @@ use steerdns_io::load::disk::read_file;
 /// DNSSEC keys by zone.
 type KeysByZone = BTreeMap<Name, Vec<ZoneKey>>;
 
-/// Reads `.private` files, each with the `.key` file next to it.
+/// Reads DNSSEC key pairs from BIND-style `.private` files, each with the `.key` file next to it, and groups
+/// them by zone.
 pub(crate) fn read_key_pairs(files: &[PathBuf]) -> Result<KeysByZone, String> {
     let mut keys = KeysByZone::new();
     for file in files {

@@ -108,13 +108,12 @@ impl ControlClient {
     }
 }
 
-/// Returns the steerdns.toml to use when --config is not given.
+/// Returns the steerdns.toml to use when --config is not given. A customized `./steerdns.toml` always wins,
+/// whether or not its server is running.
 ///
-/// ```text
-/// ./steerdns.toml, the operator's own                -> that one, whether or not its server is running
-/// ./steerdns.toml as in a checkout, or /etc/steerdns -> that one if this user can reach its server, else the demo's
-/// neither                                            -> the demo's
-/// ```
+/// The unmodified example from a checkout, or the file in `/etc/steerdns`, is used if this user can reach its
+/// server. Otherwise, this returns the file of the running `steerdns demo`, or the default path if there is
+/// no demo. Fails if several demos are running.
 fn discover_config() -> Result<PathBuf, String> {
     let default_path = default_config_path();
     let (exists, is_example) = (default_path.exists(), dirs::is_example_config(&default_path));
@@ -149,7 +148,8 @@ fn is_server_reachable(config: &Path) -> bool {
     server.is_some_and(|(server, _)| control::is_server_reachable(&server.state))
 }
 
-/// Extracts `outcome` from the JSON reply to a change request.
+/// Returns the human-readable `outcome` message from the server's JSON reply to a change request, such as a
+/// drain. Returns an empty string if there is none.
 pub(crate) fn extract_outcome(reply: &str) -> String {
     serde_json::from_str::<ChangeOutcome>(reply).unwrap_or_default().outcome
 }

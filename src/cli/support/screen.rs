@@ -55,6 +55,7 @@ impl AlternateScreen {
 }
 
 impl Drop for AlternateScreen {
+    /// Leaves full-screen mode, and restores the terminal's original settings.
     fn drop(&mut self) {
         let _ = write_and_flush(LEAVE_SEQUENCE);
         let _ = tcsetattr(io::stdin(), OptionalActions::Flush, &self.saved_termios);

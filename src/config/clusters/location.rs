@@ -53,7 +53,8 @@ pub(crate) fn validate_coordinates(
     })
 }
 
-/// Returns the city that `text` names, or an error message and a hint if it is unknown or ambiguous.
+/// Looks up a city name or airport code in the built-in city list. Returns an error message and a hint if it
+/// is unknown or ambiguous.
 pub(crate) fn resolve_city(text: &str) -> Result<&'static DataCenterCity, (String, String)> {
     match &cities::find_by_name(text)[..] {
         [city] => Ok(city),

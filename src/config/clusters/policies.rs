@@ -91,7 +91,8 @@ pub enum RawClusterOrder {
 }
 
 impl RawClusterOrder {
-    /// Returns the clusters that the rule names.
+    /// Returns the cluster names that a steering rule either prefers or restricts its clients to. Returns
+    /// none if the rule's list was invalid.
     pub(crate) fn clusters(&self) -> &[SpannedValue<Arc<str>>] {
         match self {
             RawClusterOrder::Prefer(clusters) => clusters,

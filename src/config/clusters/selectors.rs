@@ -12,8 +12,8 @@ use steerdns_core::topology::cluster::{HOST_SEPARATOR, Inventory};
 /// Maximum number of nodes listed in the error for an ambiguous selector.
 const LISTED_NODES_MAX: usize = 5;
 
-/// Returns `selector` if it matches nodes. Expands a bare node key (`sin-1`) or an address that belongs to
-/// exactly one node to `sin/sin-1`.
+/// Returns `selector` if it matches nodes in `inventory`, the configured clusters. Otherwise expands a bare
+/// node name (`sin-1`), or an address that belongs to exactly one node, to `cluster/node` form (`sin/sin-1`).
 ///
 /// # Errors
 /// No node matches, or several nodes have this key or address.
@@ -111,8 +111,9 @@ impl fmt::Display for SelectorError {
     }
 }
 
-/// Returns the cluster key and node key of every node that has `address`. A machine that several names of a
-/// dynamic zone point to counts once, under the cluster that registered it.
+/// Returns the cluster name and node name of every configured node that has `address`. A machine that
+/// registered itself under several DNS names through dynamic updates counts once, under the cluster that
+/// registered it.
 fn find_nodes_by_address(address: IpAddr, inventory: &Inventory) -> Vec<(&str, &str)> {
     let mut found = BTreeSet::new();
     for cluster in &inventory.clusters {
@@ -124,7 +125,8 @@ fn find_nodes_by_address(address: IpAddr, inventory: &Inventory) -> Vec<(&str, &
     found.into_iter().collect()
 }
 
-/// Returns the cluster key and node key of every node whose key equals the whole selector.
+/// Returns the cluster name and node name of every node whose name is the whole `selector`. This handles a
+/// user who typed only `sin-1`, which parses as a cluster, instead of `sin/sin-1`.
 fn find_nodes_by_bare_key<'i>(selector: &NodeSelector, inventory: &'i Inventory) -> Vec<(&'i str, &'i str)> {
     let NodeSelector::Nodes { cluster: key, node: node_pattern } = selector else { return Vec::new() };
     if &**node_pattern != "*" {

@@ -112,7 +112,8 @@ enum OpenSecret {
 }
 
 impl<'t> TomlSecretScanner<'t> {
-    /// Returns the byte ranges of the secrets in the file's next line.
+    /// Returns the byte ranges of the secrets in `line`, so that diagnostics can mask them. Call it with each
+    /// line of a TOML file in order, because it tracks the current table and multi-line values.
     fn scan_line(&mut self, line: &'t str) -> Vec<Range<usize>> {
         let text = trim_indent(line);
         let whole_line = std::iter::once(line.len() - text.len()..line.len());

@@ -60,7 +60,8 @@ pub fn rendered_errors(diagnostics: &[Diagnostic]) -> Vec<&Diagnostic> {
     shown
 }
 
-/// Selects at most [`RENDERED_MAX`] of the `sorted` diagnostics.
+/// Selects at most [`RENDERED_MAX`] of the `sorted` diagnostics for display, keeping their order. Notes are
+/// dropped before warnings and errors.
 fn within_render_limit<'d>(sorted: &[&'d Diagnostic]) -> Vec<&'d Diagnostic> {
     // Notes in the first files must not crowd out an error in the last one.
     let mut notes_left = RENDERED_MAX
@@ -258,7 +259,8 @@ fn add_snippet<'i>(
     group.element(Snippet::source(text).path(&*span.source.path).line_start(index + 1).annotation(annotation))
 }
 
-/// Returns the part of `line` to display, and the position in it of the `len` bytes at `start`, clamped to
+/// Returns the part of a source `line` to show in a diagnostic, without a byte order mark and cut off shortly
+/// after the highlight. Also returns the range in it of the highlight: the `len` bytes at `start`, clamped to
 /// the line.
 fn excerpt_line(line: &str, start: usize, len: usize) -> (&str, Range<usize>) {
     let floor = |mut offset: usize| {

@@ -28,7 +28,8 @@ pub(crate) struct SyntaxReport {
 }
 
 impl SyntaxReport {
-    /// Converts the parser's `errors` into diagnostics.
+    /// Converts the TOML parser's `errors` for `source` into diagnostics, dropping follow-on errors, and
+    /// records which lines are invalid. `root` is the partially parsed document.
     pub(crate) fn new(
         source: &Arc<SourceFile>,
         lines: &LineIndex<'_>,
@@ -200,7 +201,8 @@ fn redact_value<'t>(text: &str, offset: usize, value: &'t str) -> Cow<'t, str> {
     if key == Some(false) && !is_inside_secret { redact_query_string(value) } else { "…".into() }
 }
 
-/// Returns the bare key at the end of `text`.
+/// Returns the unquoted TOML key (letters, digits, `-` and `_`) at the end of `text`, ignoring trailing
+/// whitespace.
 fn trailing_key(text: &str) -> &str {
     let text = text.trim_end();
     &text[text.trim_end_matches(|c: char| c.is_ascii_alphanumeric() || "-_".contains(c)).len()..]
@@ -265,7 +267,8 @@ fn diagnose_syntax_error(
     }
 }
 
-/// For a duplicate table, keeps the error on its header and drops the duplicate-key errors inside it.
+/// Removes the duplicate-key errors inside a TOML table that is defined twice, keeping only the error on its
+/// header. Each of `errors` is paired with its line index.
 fn drop_errors_in_duplicate_tables(errors: &mut Vec<(usize, &Error)>, lines: &LineIndex<'_>) {
     let mut duplicate_lines = 0..0;
     errors.retain(|(line, error)| {

@@ -33,7 +33,9 @@ pub(crate) struct TableReader<'d> {
 }
 
 impl<'d> TableReader<'d> {
-    /// Creates a reader. If `table` is `None`, the table is absent and every key has its default.
+    /// Creates a reader that consumes the keys of a TOML `table` and validates them against `schema`. `title`
+    /// names the table in diagnostics. If `table` is `None`, it is absent from the file and every key has its
+    /// default.
     pub(super) fn new(
         document: DocumentContext<'d>,
         schema: &'static schema::TableSchema,
@@ -81,7 +83,8 @@ impl<'d> TableReader<'d> {
         Some(ConfigValue::new(self.document, key, value, &self.key_schema(name).value_type))
     }
 
-    /// Consumes a key and returns its value, if present.
+    /// Removes the key `name` from the TOML table's unread keys, so that it is not reported as unknown, and
+    /// returns its value, if present.
     pub(crate) fn take(&mut self, name: &'static str) -> Option<ConfigValue<'d>> {
         let value_type = &self.key_schema(name).value_type;
         self.requested_keys.push(name);
@@ -126,7 +129,8 @@ impl<'d> TableReader<'d> {
         default.expect("the key must have a valid default in config/schema/")
     }
 
-    /// Takes a non-empty string. Returns the default if the key is absent or invalid.
+    /// Consumes the TOML key `name` as a non-empty string. Returns the schema's default if the key is absent
+    /// or invalid.
     pub(crate) fn take_string(
         &mut self,
         name: &'static str,
@@ -141,13 +145,15 @@ impl<'d> TableReader<'d> {
         })
     }
 
-    /// Takes a boolean. Returns the default if the key is absent or invalid.
+    /// Consumes the TOML key `name` as a boolean. Returns the schema's default if the key is absent or
+    /// invalid.
     pub(crate) fn take_bool(&mut self, name: &'static str, diagnostics: &mut Vec<Diagnostic>) -> bool {
         let explicit = self.take(name).and_then(|value| value.parse_bool(diagnostics));
         explicit.unwrap_or_else(|| self.default_value(name, |default| default.parse().ok()))
     }
 
-    /// Takes an integer. Returns the default if the key is absent or invalid.
+    /// Consumes the TOML key `name` as an integer. Returns the schema's default if the key is absent or
+    /// invalid.
     pub(crate) fn take_integer<T: TryFrom<i64>>(
         &mut self,
         name: &'static str,
@@ -159,13 +165,15 @@ impl<'d> TableReader<'d> {
         })
     }
 
-    /// Takes a number. Returns the default if the key is absent or invalid.
+    /// Consumes the TOML key `name` as a number. Returns the schema's default if the key is absent or
+    /// invalid.
     pub(crate) fn take_number(&mut self, name: &'static str, diagnostics: &mut Vec<Diagnostic>) -> f64 {
         let explicit = self.take(name).and_then(|value| value.parse_number(diagnostics));
         explicit.unwrap_or_else(|| self.default_value(name, |default| default.parse().ok()))
     }
 
-    /// Takes a duration. Returns the default if the key is absent or invalid.
+    /// Consumes the TOML key `name` as a duration. Returns the schema's default if the key is absent or
+    /// invalid.
     pub(crate) fn take_duration(
         &mut self,
         name: &'static str,
@@ -175,7 +183,8 @@ impl<'d> TableReader<'d> {
         explicit.unwrap_or_else(|| self.default_value(name, duration::parse_duration))
     }
 
-    /// Takes a keyword and maps it through `variants`. Returns the default if the key is absent or invalid.
+    /// Consumes the TOML key `name`, whose value is one of the keywords in `variants`, and returns the
+    /// matching variant. Returns the schema's default if the key is absent or invalid.
     pub(crate) fn take_enum<T: Copy>(
         &mut self,
         name: &'static str,
@@ -229,7 +238,8 @@ impl<'d> TableReader<'d> {
         self.take_titled_table_or_default(name, format!("`{name}`"), diagnostics)
     }
 
-    /// Takes a nested table. If it is absent, returns an empty table in which every key has its default.
+    /// Consumes the nested TOML table `name`, and returns a reader for it, which diagnostics call `title`. If
+    /// it is absent, returns an empty table in which every key has its default.
     fn take_titled_table_or_default(
         &mut self,
         name: &'static str,
@@ -349,7 +359,8 @@ fn list_files_with_root_key(name: &str) -> Option<String> {
     (!files.is_empty()).then(|| format_list(&files, "or"))
 }
 
-/// Returns the table schema of `value_type`. Panics if it cannot be a table.
+/// Returns the schema of the keys in a TOML table, given the `value_type` that the configuration schema
+/// declares for that table. Panics if the type does not allow a table.
 fn table_schema(value_type: &'static ValueType) -> &'static schema::TableSchema {
     let table =
         |value_type: &ValueType| if let ValueType::Table(schema) = value_type { Some(*schema) } else { None };
@@ -377,7 +388,9 @@ impl<'d> ConfigValue<'d> {
         Some(TableReader::new(self.document, table_schema(self.value_type), Some(table), title.into(), span))
     }
 
-    /// Returns a reader for a table with a user-defined name. `noun` is what it defines, such as "cluster".
+    /// Returns a reader for this value, a TOML table whose key the user chose, such as `[cluster.fra]`.
+    /// `noun` says in diagnostics what it defines, such as "cluster". Reports an error and returns `None` if
+    /// it is not a table.
     pub(crate) fn parse_named_table(
         &self,
         noun: &str,

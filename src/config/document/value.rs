@@ -78,7 +78,8 @@ impl<'d> ConfigValue<'d> {
         diagnostics.push(Diagnostic { hint, ..diagnostic });
     }
 
-    /// Returns whether the value, or part of it, may be a secret.
+    /// Returns whether the schema says that this value, or part of it, may be a secret, which diagnostics
+    /// must not show.
     pub(crate) fn may_contain_secret(&self) -> bool {
         self.value_type.may_contain_secret()
     }
@@ -335,8 +336,8 @@ impl<'d> ConfigValue<'d> {
         elements.iter().map(element).collect()
     }
 
-    /// Returns the key, and reports an error unless it is a single LDH label. `noun` is what it names, such
-    /// as "cluster".
+    /// Returns this value's TOML key, such as `fra` in `[cluster.fra]`, and reports an error unless it is a
+    /// single DNS label of letters, digits and hyphens. `noun` is what it names, such as "cluster".
     pub(crate) fn parse_key_as_label(
         &self,
         noun: &str,

@@ -111,7 +111,8 @@ fn describe_site(site: &ImportedSite) -> String {
 
 const ELSEWHERE: &str = "outside the configured locations";
 
-/// Describes a client match as a phrase that follows the word "clients".
+/// Describes the networks and locations that a rule matches, as a phrase that follows the word "clients" in a
+/// warning, such as "in `DE` and `FR`".
 fn describe_clients(clients: &ClientMatch) -> String {
     let format_values = |values: Vec<String>| {
         let more = values.len().saturating_sub(MAX_LISTED);

@@ -118,7 +118,8 @@ impl OutputChecks {
         }]
     }
 
-    /// Returns whether a probe check or a combined check already has the name `key`.
+    /// Returns whether a generated health check already has the name `key`, whether it probes nodes or
+    /// combines other checks.
     fn is_key_taken(&self, key: &str) -> bool {
         self.probes.iter().map(|(_, check)| check).chain(&self.combined).any(|check| check.key == key)
     }
@@ -207,7 +208,8 @@ fn cap_timing(check: &HealthCheck, (interval, timeout, fall): ProbeTiming) -> He
     }
 }
 
-/// Creates a check with the given timing, and `rise` equal to `fall`.
+/// Creates a health check named `key` with the given timing. `fall`, the number of failures that mark a node
+/// down, is also used as `rise`, the number of successes that mark it up.
 pub(super) fn build_check(
     key: &str,
     kind: CheckKind,

@@ -104,7 +104,7 @@ pub(super) fn render_server_toml(databases: &[(PathBuf, bool)], banner: &str) ->
     out + "# Serves /metrics (Prometheus) and /status.\n[admin]\nlisten = \"127.0.0.1:9353\"\n"
 }
 
-/// Renders a `[check.…]` table as TOML, preceded by its comment.
+/// Renders an imported health check as a `[check.…]` TOML table, preceded by its comment.
 fn render_check(OutputCheck { key, comment, body }: &OutputCheck) -> String {
     let mut out = format!("# {comment}\n[check.{key}]\n");
     let check = match body {

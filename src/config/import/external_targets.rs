@@ -32,8 +32,8 @@ pub(super) fn provider_name(name: &Name) -> String {
     label.map(|label| String::from_utf8_lossy(label).into_owned()).unwrap_or_default()
 }
 
-/// Removes the records and addresses that conflict with services that answer with a CNAME, with a warning for
-/// each.
+/// Removes imported records and addresses that cannot coexist with a service that answers with a CNAME, such
+/// as other records at the same name, with a warning for each.
 pub(super) fn drop_cname_conflicts(zones: &mut [ImportedZone], diagnostics: &mut Vec<Diagnostic>) {
     let mut aliases: HashMap<Name, SourceSpan> = HashMap::new();
     for service_span in zones
@@ -81,11 +81,12 @@ fn drop_ipv6_only_sites(service: &mut ImportedService, diagnostics: &mut Vec<Dia
     }
 }
 
-/// Returns a message, a hint and the service's span if `record` conflicts with a service that answers with a
-/// CNAME, for example by having the same owner. `aliases` holds the names of those services.
+/// Returns a message, a hint and the service's span if the imported `record` conflicts with a service (a name
+/// whose answer depends on the client) that answers with a CNAME, for example by having the same owner.
 ///
-/// `generated` is the name under which steerdns generates cluster names, with the span of a service that
-/// needs it. Records at or below it conflict too.
+/// `aliases` holds the names of those services. `generated` is the subdomain that steerdns reserves for the
+/// per-cluster CNAME targets it generates, with the span of a service that needs it. Records at or below it
+/// conflict too.
 fn find_cname_conflict<'a>(
     record: &Record,
     aliases: &'a HashMap<Name, SourceSpan>,
@@ -213,7 +214,8 @@ fn split_site(mut site: ImportedSite) -> Vec<(ImportedSite, u32)> {
     parts
 }
 
-/// Returns whether any nonzero weight is so small that its share would round to zero.
+/// Returns whether any nonzero weight is so small a part of the total that its share of the traffic, in steps
+/// of 0.1%, would round to zero.
 fn has_negligible_weight(weights: &[u32]) -> bool {
     let sum: u64 = weights.iter().copied().map(u64::from).sum();
     weights.iter().any(|weight| *weight > 0 && u64::from(*weight) * u64::from(SHARE_BUCKETS) * 2 < sum)

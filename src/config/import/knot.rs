@@ -163,7 +163,8 @@ fn merge_repeated_keys(value: SourceValue) -> SourceValue {
     SourceValue { content: form, ..value }
 }
 
-/// Parses the configuration file at `path`, then the files it includes, and appends them to `files`.
+/// Parses the knot.conf at `path`, then the files it includes, and appends them to `files`. `depth` counts
+/// the enclosing includes.
 fn load_with_includes(
     path: &Path,
     loader: &ImportFileLoader<'_>,

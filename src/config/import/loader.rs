@@ -40,8 +40,9 @@ impl<'a> ImportFileLoader<'a> {
         }
     }
 
-    /// Sets the configuration file or directory next to which referenced files are looked up. A relative path
-    /// is resolved against `current_dir`.
+    /// Sets the location of the configuration being imported, a file or a directory. The files that it refers
+    /// to are also looked for there, because it may have been copied from another machine. A relative path is
+    /// resolved against `current_dir`.
     pub(super) fn set_config_path(&self, config: &Path, current_dir: &Path) {
         let is_directory = self.list_directory(config).is_some_and(|names| !names.is_empty());
         self.relocator
@@ -49,19 +50,21 @@ impl<'a> ImportFileLoader<'a> {
             .set_config_dir(if is_directory { config } else { parent_directory(config) }, current_dir);
     }
 
-    /// Returns warnings about files that were read from a different path than configured, or that may belong
-    /// to another machine.
+    /// Returns warnings about files that the importer read from a different path than the old nameserver's
+    /// configuration gives, or that may belong to another machine.
     pub(super) fn diagnostics(&self) -> Vec<Diagnostic> {
         self.relocator.borrow().diagnostics().collect()
     }
 
-    /// Returns the cached listing of `directory`, without relocating the path.
+    /// Returns the cached file names in `directory`, or `None` if it cannot be read. Uses the path as given,
+    /// without mapping it from the old nameserver's machine to a local copy.
     fn list_directory(&self, directory: &Path) -> DirListing {
         let list = || (self.fs.list_dir)(directory).ok().map(|names| Rc::new(names.into_iter().collect()));
         self.listings.borrow_mut().entry(directory.to_owned()).or_insert_with(list).clone()
     }
 
-    /// Returns whether `path` exists as given, without relocating it.
+    /// Returns whether `path` exists on this machine as given, without mapping it from the old nameserver's
+    /// machine to a local copy.
     fn exists_locally(&self, path: &Path) -> bool {
         let name = path.file_name().map(|name| name.to_string_lossy());
         name.is_some_and(|name| {

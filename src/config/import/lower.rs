@@ -266,7 +266,8 @@ impl OutputConfig {
         self.clusters.len() - 1
     }
 
-    /// Makes cluster keys unique by appending the service's label, and a number if needed.
+    /// Renames generated clusters that share a name, by appending the DNS label of the service that each was
+    /// created for, and a number if needed.
     fn make_cluster_keys_unique(&mut self) {
         let wanted: Vec<String> = self.clusters.iter().map(|cluster| cluster.key.clone()).collect();
         let mut taken: BTreeSet<String> = BTreeSet::new();

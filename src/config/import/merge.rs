@@ -146,7 +146,8 @@ fn intersect_prefixes(left: &[Prefix], right: &[Prefix]) -> Option<Vec<Prefix>> 
 
 /// Returns the clients that match both `first` and `second`, or `None` if there are none.
 pub(super) fn intersect_clients(first: &ClientMatch, second: &ClientMatch) -> Option<ClientMatch> {
-    /// Returns the values in both lists, or `None` if there are none. An empty list matches every value.
+    /// Intersects two lists of values that routing rules match on, such as countries, where an empty list
+    /// matches every value. Returns `None` if no value matches both.
     fn intersect<T: Clone + PartialEq>(first: &[T], second: &[T]) -> Option<Vec<T>> {
         if first.is_empty() || second.is_empty() {
             return Some([first, second].concat());

@@ -265,8 +265,9 @@ pub(super) fn add_node(nodes: &mut Vec<ImportedNode>, node: ImportedNode) {
     }
 }
 
-/// Adds `service`, or merges it into the service with the same name for the other address family. Warns and
-/// drops it if the merge needs too many rules.
+/// Adds an imported `service` (a name whose answer depends on the client) to `services`, or merges it into
+/// the one with the same name for the other address family (A or AAAA). Warns and drops it if the merge needs
+/// too many client routing rules.
 pub(super) fn add_service(
     services: &mut Vec<ImportedService>,
     service: ImportedService,
@@ -317,8 +318,9 @@ impl ImportedService {
         true
     }
 
-    /// Merges `other`, the same name's service for the other address family, when its rules match different
-    /// clients than these do. Returns `false` if the result would have too many rules.
+    /// Merges `other`, the imported service for the same DNS name and the other address family (A or AAAA),
+    /// when the two divide clients into different routing rules. Returns `false` and changes nothing if the
+    /// result would have too many rules.
     fn merge_different_rules(&mut self, other: &ImportedService) -> bool {
         let Some(SiteRouting { sites, rules }) = self.to_routing().merge_other_family(other.to_routing())
         else {

@@ -99,7 +99,8 @@ fn expand_zonefile_pattern(file: &str, name: &str) -> String {
     })
 }
 
-/// Loads the zones of a `zonelistfile`, whose lines are `add NAME PATTERN`.
+/// Loads the zones that were added to NSD at run time from its `zonelistfile`, whose lines are
+/// `add NAME PATTERN`. Returns each as the equivalent `zone:` clause.
 fn load_zone_list(
     list: &Path,
     loader: &ImportFileLoader<'_>,
@@ -116,8 +117,8 @@ fn load_zone_list(
     zones.collect()
 }
 
-/// Parses a file and the files it includes, and appends each clause (`zone:`) with its settings
-/// (`name: example.com`) to `clauses`.
+/// Parses an nsd.conf and the files it includes, and appends each clause (`zone:`) with its settings
+/// (`name: example.com`) to `clauses`. `depth` counts the enclosing includes.
 fn load_with_includes(
     path: &Path,
     loader: &ImportFileLoader<'_>,
@@ -171,7 +172,7 @@ fn load_with_includes(
     Ok(())
 }
 
-/// Splits a line into tokens, removing quotes and any comment.
+/// Splits a line of nsd.conf at unquoted whitespace, removing quotes and any `#` comment.
 fn tokenize_line(line: &str) -> Vec<&str> {
     let mut tokens = Vec::new();
     for (index, part) in line.split('"').enumerate() {

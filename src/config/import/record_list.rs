@@ -28,7 +28,9 @@ impl ImportedZoneBuilder {
         ImportedZoneBuilder { origin, span, lines, apex_types: BTreeSet::new(), services: Vec::new() }
     }
 
-    /// Adds a record. `data` is in master file syntax.
+    /// Adds a record to the zone being imported. `data` is its RDATA in master file syntax, and `span` is its
+    /// location in the imported file. A CNAME at the apex is instead added as a service (steered name) that
+    /// answers with the target's addresses.
     pub(super) fn add_record(
         &mut self,
         owner: &Name,
@@ -49,8 +51,9 @@ impl ImportedZoneBuilder {
         self.lines.push((format!("{owner} {ttl_secs} {record_type} {data}"), span.clone()));
     }
 
-    /// Adds a service. Services with the same name and different address families are merged. A conflicting
-    /// or empty service is skipped with a warning.
+    /// Adds a service (steered name) to the zone being imported. Services with the same name and different
+    /// address families are merged. A service is skipped with a warning if it has no nodes, or if it
+    /// conflicts with an earlier one for the same name and family.
     pub(super) fn add_service(&mut self, service: ImportedService, diagnostics: &mut Vec<Diagnostic>) {
         let families = |service: &ImportedService| {
             IpFamily::ALL.map(|family| service.sites.iter().any(|site| site.has_family(family)))
@@ -135,7 +138,8 @@ impl ImportedZoneBuilder {
     }
 }
 
-/// Creates a service that makes `owner` resolve to the addresses of `target`.
+/// Creates an imported service (steered name) that makes `owner` resolve to the addresses of `target`, like
+/// an ALIAS record.
 pub(super) fn alias_service(owner: Name, target: Name, ttl_secs: u32, span: &SourceSpan) -> ImportedService {
     let site = ImportedSite {
         nodes: vec![ImportedNode::from_hostname("1", target, span.clone())],

@@ -68,7 +68,9 @@ impl PathRelocator {
             && !path.ancestors().any(|ancestor| self.local_dirs.contains(ancestor))
     }
 
-    /// Returns the local path of the file or directory that the configuration calls `path`.
+    /// Returns the local path of the file or directory that an imported configuration calls `path`. If that
+    /// configuration was copied from another machine, looks for the copy under `--root`, or else in and above
+    /// the configuration's directory. Returns `path` unchanged if there is no copy.
     pub(super) fn resolve_path(&self, path: &Path, exists: impl Fn(&Path) -> bool) -> PathBuf {
         let Some((given, absolute)) = self.config_dir.as_ref().filter(|_| self.may_be_foreign(path)) else {
             return path.to_owned();
@@ -106,7 +108,8 @@ impl PathRelocator {
         config_dir.map_or(found, |(given, _)| given.clone())
     }
 
-    /// Records that the file configured as `path` was read from `found`.
+    /// Records that the file that an imported configuration calls `path` was read from the local path
+    /// `found`, for a later warning that it may not be the intended file.
     pub(super) fn record_read(&mut self, path: &Path, found: &Path) {
         let should_report = path != found || self.may_be_foreign(path) && !self.is_installed();
         if should_report && self.root.is_none() {

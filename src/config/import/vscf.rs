@@ -73,8 +73,9 @@ impl VscfParser<'_> {
         }
     }
 
-    /// Parses the entries of a hash up to its `}`. `open_brace` is the span of its `{`, or `None` for a whole
-    /// file, which has no braces.
+    /// Parses the `key => value` entries of a hash (table) in a gdnsd configuration file, up to its `}`.
+    /// `open_brace` is the span of its `{`, or `None` for a whole file, which has no braces. `depth` is the
+    /// nesting level.
     fn parse_entries(
         &mut self,
         open_brace: Option<SourceSpan>,

@@ -21,8 +21,8 @@ pub(super) fn parse_first_document(source: &Arc<SourceFile>) -> Result<SourceVal
     parse_document(source, None, 0)
 }
 
-/// Parses `source`, and rejects a second JSON value. Tools can write several in a row, and all but the first
-/// would be lost.
+/// Parses a JSON or YAML file into a tree of values, and fails if a second JSON value follows the first.
+/// Tools can write several in a row, and all but the first would be lost.
 pub(super) fn parse_single_document(source: &Arc<SourceFile>) -> Result<SourceValue, Diagnostic> {
     let mut values = serde_json::Deserializer::from_str(&source.text).into_iter::<serde::de::IgnoredAny>();
     if values.next().is_some_and(|first| first.is_ok()) {

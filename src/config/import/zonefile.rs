@@ -179,7 +179,8 @@ pub(super) fn remove_record(
     Some(record_span)
 }
 
-/// Removes the apex records that the old server's signing added, with a warning for each type.
+/// Removes the DNSSEC and ZONEMD records at the apex of an imported zone, which the previous nameserver added
+/// when it signed the zone. Warns once for each type.
 pub(super) fn remove_signing_records(zone: &mut ImportedZone, diagnostics: &mut Vec<Diagnostic>) {
     let mut removed = BTreeMap::new();
     for index in (0..zone.records.len()).rev() {
@@ -245,8 +246,9 @@ pub(super) fn cname_target(record: &Record) -> Option<Name> {
     Name::parse(&raw, None).ok().filter(|_| record.rtype == rtype::CNAME)
 }
 
-/// Parses `owner ttl type data` lines, each paired with its span in the source. Returns `None`, with a
-/// warning, if there is no SOA.
+/// Parses imported `owner ttl type data` lines into the records of the zone `origin`, skipping invalid ones
+/// with a warning. Each line is paired with its span in the imported file. Returns `None`, with a warning, if
+/// there is no SOA.
 pub(super) fn parse_record_lines(
     origin: &Name,
     lines: &[(String, SourceSpan)],
@@ -276,10 +278,9 @@ pub(super) fn parse_record_lines(
     .map(|(records, _)| records)
 }
 
-/// Returns the valid records of `file` with their spans, or `None` if there is no SOA.
-///
-/// Invalid records are skipped, and their errors become warnings. `map_span` translates each diagnostic's
-/// span to the source.
+/// Returns the valid records of an imported zone `file` with their spans, or `None` if there is no SOA.
+/// Records with an error in `zone_diagnostics`, the parser's output, are skipped, and those errors are added
+/// to `diagnostics` as warnings. `map_span` translates each diagnostic's span to the original input file.
 fn filter_valid_records(
     file: ZoneFile,
     zone_diagnostics: Vec<Diagnostic>,
@@ -354,8 +355,8 @@ fn render_original(zone: &ImportedZone) -> Option<String> {
     })
 }
 
-/// Renders `zone` as a master file with `banner` as its first comment. The error is why no server would load
-/// it.
+/// Renders an imported `zone` as a master file with `banner` as its first comment. Fails with the first parse
+/// error if the generated text is not a valid zone.
 pub(super) fn render_zone_file(zone: &ImportedZone, banner: &str) -> Result<String, Diagnostic> {
     if let Some(text) = render_original(zone) {
         return Ok(format!("; {banner}\n{text}"));
@@ -375,7 +376,8 @@ pub(super) fn render_zone_file(zone: &ImportedZone, banner: &str) -> Result<Stri
     }
 }
 
-/// Renders a new master file record by record, with the apex records first.
+/// Generates the text of a master file from the records of an imported `zone`, with `banner` as a leading
+/// comment and the apex records first.
 fn render_records(zone: &ImportedZone, banner: &str) -> String {
     let ImportedZone { origin, records, .. } = zone;
     let mut counts: BTreeMap<u32, usize> = BTreeMap::new();

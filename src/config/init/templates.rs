@@ -39,7 +39,8 @@ impl InitConfig {
         self.render_nameserver_records("")
     }
 
-    /// Returns the comments for the generated files in the selected language.
+    /// Returns the explanatory comments that `steerdns init` writes into the files it generates, in the
+    /// selected language (English or Chinese).
     fn comments(&self) -> &'static TemplateComments {
         match self.language {
             CommentLanguage::English => &ENGLISH,
@@ -126,7 +127,8 @@ impl InitConfig {
         lines.join("\n") + "\n"
     }
 
-    /// Infers the check kind and port, if all nodes are probed at well-known ports of the same protocol.
+    /// Infers a health check kind (such as `http`) and port from the probe addresses of the nodes given to
+    /// `steerdns init`. Returns `None` unless all nodes are probed at well-known ports of the same protocol.
     fn infer_probe_protocol(&self) -> Option<(&'static str, u16)> {
         let nodes = self.clusters.iter().flat_map(|cluster| &cluster.nodes);
         let mut ports = nodes.map(|node| Some(node.probe.as_ref()?.parse::<SocketAddr>().ok()?.port()));
@@ -224,7 +226,9 @@ impl InitConfig {
         text
     }
 
-    /// Returns the absolute name and in-zone addresses of each nameserver. The result is never empty.
+    /// Returns the absolute host name and the addresses of each nameserver of the zone that `steerdns init`
+    /// creates. A nameserver outside the zone has no addresses. Uses example nameservers if none were given,
+    /// so the result is never empty.
     fn nameserver_hosts(&self) -> Vec<(String, Vec<IpAddr>)> {
         let examples = EXAMPLE_NS_ADDRESSES.map(|address| InitNameserver::InZone(vec![address.into()]));
         let nameservers = if self.nameservers.is_empty() { &examples[..] } else { &self.nameservers };
@@ -242,13 +246,14 @@ impl InitConfig {
 }
 
 impl InitService {
-    /// Returns the name of the service's check: the service name, or `apex` for `@`.
+    /// Returns the name of the `[check.…]` table that `steerdns init` writes for this service's health check:
+    /// the service name, or `apex` for `@`.
     fn check_key(&self) -> &str {
         if self.name == "@" { "apex" } else { &self.name }
     }
 
-    /// Returns whether the service's check fetches a stream. Such a check keeps the default timing, because
-    /// its probes are slower and cost the node more.
+    /// Returns whether the service's health check fetches an HLS or FLV media stream. Such a check keeps the
+    /// default timing, because its probes are slower and cost the node more.
     fn has_stream_check(&self) -> bool {
         matches!(self.kind, "hls" | "flv")
     }

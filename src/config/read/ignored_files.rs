@@ -71,8 +71,9 @@ pub(super) fn lint_zone_file_name(directory: &SpannedValue<PathBuf>, stem: &str)
     Some(Diagnostic::note(directory.span.clone(), message).with_hint(guess.rename_hint()))
 }
 
-/// Returns a diagnostic for each directory entry that looks like part of a zone's configuration but is not
-/// loaded, unless a zone file includes it. `zone_files` are the files that were loaded.
+/// Returns a diagnostic for each of `names`, the entries of the zone `directory`, that looks like part of a
+/// zone's configuration but is not loaded, unless one of the loaded `zone_files` includes it. Files that are
+/// inspected only to produce a note are read from `lint_fs`.
 pub(super) fn find_ignored_files(
     directory: &SpannedValue<PathBuf>,
     names: &BTreeSet<String>,
@@ -119,8 +120,9 @@ struct IgnoredFileScanner<'a> {
 }
 
 impl IgnoredFileScanner<'_> {
-    /// Returns a diagnostic that explains why file `name` is ignored, or `None` if it does not look like
-    /// configuration. Adds the files that it includes to `included`.
+    /// Returns a diagnostic that explains why the file `name` in the zone directory is not loaded, or `None`
+    /// if it does not look like configuration. Adds the names of the files that it refers to with `$INCLUDE`
+    /// to `included`.
     fn diagnose_file(&self, name: &str, included: &mut BTreeSet<String>) -> Option<Diagnostic> {
         let note = |message: &str, hint: String| {
             Diagnostic::note(
@@ -206,9 +208,9 @@ impl IgnoredFileScanner<'_> {
         })
     }
 
-    /// Returns whether a zone file that is not loaded because of its `name` deserves a warning, as in release
-    /// 0.1. It does if it is named after a domain, is not a backup copy, and has no `.zone` counterpart.
-    /// Other such files get only a note, which does not fail `check --strict`.
+    /// Returns whether a zone file that is not loaded because of its file `name` gets a warning instead of a
+    /// note, which would not fail `check --strict`. It does if it is named after a domain, is not a backup
+    /// copy, and has no `.zone` counterpart. These criteria match those of steerdns 0.1.
     fn warrants_warning(&self, name: &str) -> bool {
         let stem =
             [".db", ".dns", ".hosts"].iter().find_map(|suffix| name.strip_suffix(suffix)).unwrap_or(name);
@@ -220,8 +222,10 @@ impl IgnoredFileScanner<'_> {
         is_name && !may_be_copy && !self.names.contains(&format!("{stem}.zone"))
     }
 
-    /// Returns a note that explains why an entry other than a regular file is ignored. A directory is
-    /// classified by the file names in it, because operators often store old zones there.
+    /// Returns a note that explains why the entry `name` in the zone directory, which is not a regular file,
+    /// is ignored, or `None` if it does not look like configuration. A subdirectory is judged by the file
+    /// names in it, because operators often store old zones there. Files in `included` are loaded by
+    /// `$INCLUDE` and do not count.
     fn diagnose_non_file(&self, name: &str, included: &BTreeSet<String>) -> Option<Diagnostic> {
         let note = |message: String| {
             Diagnostic::note(

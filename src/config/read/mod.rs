@@ -72,8 +72,9 @@ pub fn read_config(
     read_config_with_parsers(config_path, working_copy, fs, fs, &clusters::parse_clusters_config, parse_zone)
 }
 
-/// Like [`read_config`], but with a custom parser for clusters.toml. Files that are inspected only to produce
-/// a note are read from `lint_fs`.
+/// Reads and validates steerdns.toml at `config_path` and all files that it refers to. The result is `None`
+/// if any diagnostic is an error. Unlike [`read_config`], takes a custom parser for clusters.toml, and reads
+/// files that are inspected only to produce a note from `lint_fs`.
 pub fn read_config_with_parsers(
     config_path: &Path,
     working_copy: WorkingCopy<'_>,
@@ -114,8 +115,8 @@ struct ConfigReader<'a> {
 }
 
 impl ConfigReader<'_> {
-    /// Parses steerdns.toml and every file that it refers to. Returns `None` if steerdns.toml, the working
-    /// copy or the zone directory is unavailable.
+    /// Parses steerdns.toml and every file that it refers to. Returns `None` if steerdns.toml, the checkout
+    /// of the configured Git repository or the zone directory is unavailable.
     fn parse_config(&mut self, config_path: &Path) -> Option<ParsedConfig> {
         let source = self.read_server_toml(config_path)?;
         let mut server = server::parse_server_config(&source, &mut self.diagnostics);
@@ -267,8 +268,8 @@ impl ConfigReader<'_> {
         zones.into_values().map(|(_, zone)| zone).collect()
     }
 
-    /// Reads each RTT table, prefix file, certificate and secret that the TOML files refer to, once. The
-    /// loader reads GeoIP databases and geofeeds.
+    /// Reads the round-trip time tables, IP prefix lists, certificates and secrets that the TOML files refer
+    /// to, each only once. GeoIP databases and geofeeds are not read here, but by the loader.
     fn read_referenced_files(
         &mut self,
         server: &ServerConfig,
@@ -364,7 +365,8 @@ impl ConfigReader<'_> {
         }
     }
 
-    /// Reads a TOML file as UTF-8 text, enforcing the size limit.
+    /// Reads a TOML file as UTF-8 text. Reports an error and returns `None` if it is unreadable, too large or
+    /// not UTF-8. `reference_span` is where another file refers to it, if anywhere.
     fn read_toml(&mut self, path: &Path, reference_span: Option<&SourceSpan>) -> Option<Arc<SourceFile>> {
         let bytes = self.read_bytes(path, reference_span)?;
         self.decode_toml(path, bytes)

@@ -70,15 +70,16 @@ impl ZoneGuess {
         (is_name && !stem.contains(char::is_control)).then_some(ZoneGuess { stem, network: None })
     }
 
-    /// Returns a hint that suggests the correct file name.
+    /// Returns a diagnostic hint that suggests renaming a zone file to `<zone>.zone`, using the guessed zone
+    /// name.
     pub(super) fn rename_hint(&self) -> String {
         let guess = self.network.map(|network| format!(" if it is the reverse zone for {network}"));
         format!("rename the file to `{}.zone`{}", self.stem, guess.unwrap_or_default())
     }
 }
 
-/// Returns the owner of a zone file's SOA record if the file itself determines it, or the first `$ORIGIN` if
-/// the SOA is in an included file.
+/// Guesses a zone's apex from the `text` of its zone file: the owner of the SOA record, or the first
+/// `$ORIGIN` if the SOA is in an included file. Returns `None` if the text alone does not determine it.
 fn find_apex(text: &str) -> Option<Name> {
     let mut origin: Option<Name> = None;
     let mut first = None;

@@ -203,7 +203,8 @@ pub(super) const fn enum_keywords<T: Copy, const N: usize>(
     keywords
 }
 
-/// Defines an optional key. An empty `default` means that it has none.
+/// Defines the schema of an optional key in a TOML configuration file. `default` is its default value as
+/// text, or empty if it has none.
 pub(super) const fn optional_key(
     name: &'static str,
     value_type: ValueType,
@@ -214,7 +215,7 @@ pub(super) const fn optional_key(
     KeySchema { name, value_type, presence, description, kinds: &[], example: None }
 }
 
-/// Defines a required key.
+/// Defines the schema of a required key in a TOML configuration file.
 pub(super) const fn required_key(
     name: &'static str,
     value_type: ValueType,
@@ -223,7 +224,8 @@ pub(super) const fn required_key(
     KeySchema { presence: KeyPresence::Required, ..optional_key(name, value_type, "", description) }
 }
 
-/// Defines a key that is required unless one of `others` is present.
+/// Defines the schema of a key in a TOML configuration file that is required unless one of the keys `others`
+/// is present.
 pub(super) const fn required_key_unless(
     name: &'static str,
     others: &'static [&'static str],

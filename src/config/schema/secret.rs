@@ -25,7 +25,8 @@ pub(crate) fn is_secret_path(path: &[&str]) -> bool {
     files.peek().is_none() || files.any(|file| is_secret_path_in_table(file.root, path))
 }
 
-/// Returns whether the value at `path`, relative to `table`, may be a secret.
+/// Returns whether the configuration value at the key `path` below a TOML table with the schema `table` may
+/// be a secret, which diagnostics must not quote.
 fn is_secret_path_in_table(table: &'static TableSchema, path: &[&str]) -> bool {
     let Some((name, rest)) = path.split_first() else { return false };
     let mut keys = table.all_keys().filter(|key| key.name == *name).peekable();
@@ -38,7 +39,8 @@ fn is_secret_path_in_table(table: &'static TableSchema, path: &[&str]) -> bool {
     }
 }
 
-/// Returns whether the value at `path`, relative to a value of `value_type`, may be a secret.
+/// Returns whether the configuration value at the key `path` below a TOML value of type `value_type` may be a
+/// secret, which diagnostics must not quote.
 fn is_secret_path_in_value(value_type: &'static ValueType, path: &[&str]) -> bool {
     match value_type {
         _ if value_type.may_contain_secret() => true,
@@ -66,7 +68,8 @@ fn has_nested_secrets(value_type: &'static ValueType) -> bool {
     }
 }
 
-/// Appends to `flags`, for each key called `name` in or below `table`, whether it may contain a secret.
+/// Searches the TOML schema `table` and its nested tables for configuration keys called `name`. For each one,
+/// appends to `flags` whether its value may contain a secret.
 fn collect_secret_flags(table: &'static TableSchema, name: &str, flags: &mut Vec<bool>) {
     for key in table.all_keys() {
         if key.name == name {
@@ -76,8 +79,8 @@ fn collect_secret_flags(table: &'static TableSchema, name: &str, flags: &mut Vec
     }
 }
 
-/// Appends to `flags`, for each key called `name` in the tables within `value_type`, whether it may contain a
-/// secret.
+/// Searches the TOML table schemas nested in `value_type` for configuration keys called `name`. For each one,
+/// appends to `flags` whether its value may contain a secret.
 fn collect_nested_secret_flags(value_type: &'static ValueType, name: &str, flags: &mut Vec<bool>) {
     match value_type {
         ValueType::Table(table) => collect_secret_flags(table, name, flags),

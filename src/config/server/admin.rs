@@ -19,7 +19,9 @@ pub struct AdminConfig {
     pub allowed_hosts: Vec<String>,
 }
 
-/// Parses `[admin]` and stores its tokens in `access`. The address must differ from those in `dns_listen`.
+/// Parses `[admin]`, the admin API's settings, and stores its token settings in `access`. Its `listen`
+/// address must differ from the DNS addresses in `dns_listen`. Returns `None` if that address is missing or
+/// invalid.
 pub(super) fn parse_admin(
     mut table: TableReader<'_>,
     dns_listen: &[SpannedValue<SocketAddr>],

@@ -42,13 +42,15 @@ pub struct RawEvictionHook {
 }
 
 impl RawEvictionHook {
-    /// Returns the files that hold the hook's token or environment variables.
+    /// Returns the paths of the files that hold the token or environment variables of this eviction hook (a
+    /// webhook or program that disconnects a node's clients).
     pub fn secret_files(&self) -> impl Iterator<Item = &SpannedValue<PathBuf>> {
         self.delivery.secret_files()
     }
 
-    /// Builds the hook, reading secrets and certificates with `read_file`. Reports an error and returns
-    /// `None` if a file is unusable.
+    /// Builds the runtime form of this eviction hook (a webhook or program that disconnects a node's
+    /// clients), reading secrets and certificates with `read_file`. Reports an error and returns `None` if a
+    /// file is unusable.
     pub(crate) fn resolve(
         &self,
         read_file: &dyn Fn(&Path) -> io::Result<Vec<u8>>,
@@ -69,7 +71,8 @@ impl RawEvictionHook {
     }
 }
 
-/// Parses the `[evict.…]` tables in `root`, the top level of steerdns.toml.
+/// Parses the `[evict.…]` tables in `root`, the top level of steerdns.toml. Each defines a webhook or program
+/// that disconnects the clients of a node.
 pub(super) fn parse_hooks(
     root: &mut TableReader<'_>,
     diagnostics: &mut Vec<Diagnostic>,
@@ -81,7 +84,8 @@ pub(super) fn parse_hooks(
     root.take_named_entries("evict", diagnostics, parse_hook)
 }
 
-/// Parses one `[evict.…]` entry. Returns `None` if its delivery settings are invalid.
+/// Parses one `[evict.…]` table, which defines a webhook or program that disconnects the clients of a node.
+/// Returns `None` if its delivery settings are invalid.
 fn parse_hook(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<RawEvictionHook> {
     let name = value.parse_key_as_label("hook", diagnostics).value;
     let mut table = value.parse_named_table("hook", diagnostics)?;

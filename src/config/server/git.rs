@@ -31,7 +31,8 @@ pub struct GitConfig {
     pub directory: PathBuf,
 }
 
-/// Parses `[git]`. `config_path` is the path of steerdns.toml.
+/// Parses `[git]`, which names the Git repository that the zones are loaded from. A relative repository path
+/// is resolved against `config_path`, the path of steerdns.toml.
 pub(super) fn parse_git(
     mut table: TableReader<'_>,
     config_path: &str,

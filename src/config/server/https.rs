@@ -65,7 +65,8 @@ pub struct TlsIdentityFiles {
     pub key: PathBuf,
 }
 
-/// Parses `[https]`. Returns `None` if it has no listen address.
+/// Parses `[https]`, which configures the HTTPS, DNS over TLS and DNS over QUIC listeners. Returns `None` if
+/// it has no listen address.
 pub(super) fn parse_https(
     mut table: TableReader<'_>,
     diagnostics: &mut Vec<Diagnostic>,

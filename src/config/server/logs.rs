@@ -97,6 +97,7 @@ pub enum DnstapEndpoint {
 }
 
 impl fmt::Display for DnstapEndpoint {
+    /// Writes the Unix socket path or TCP address of the dnstap collector.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             DnstapEndpoint::Unix(path) => write!(f, "{}", path.display()),
@@ -149,7 +150,8 @@ fn parse_query_log(mut table: TableReader<'_>, diagnostics: &mut Vec<Diagnostic>
     queries
 }
 
-/// Parses `[dnstap]`.
+/// Parses `[dnstap]`: the collector's Unix socket or TCP address, and the sampling rate. Reports an error and
+/// returns `None` if it has no valid `socket` or `address`.
 pub(super) fn parse_dnstap(
     mut table: TableReader<'_>,
     diagnostics: &mut Vec<Diagnostic>,

@@ -230,7 +230,8 @@ pub struct GeoipConfig {
 }
 
 impl GeoipConfig {
-    /// Returns the built-in GeoIP table that is in use, or `None` if configured databases replace it.
+    /// Returns which of the GeoIP tables compiled into steerdns is used to locate clients, or `None` if
+    /// configured databases replace it.
     pub fn active_builtin_table(&self) -> Option<BuiltinTable> {
         self.builtin.unwrap_or_default().effective_table(self.databases.len())
     }
@@ -388,7 +389,8 @@ fn parse_tcp(mut table: TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> T
     tcp
 }
 
-/// Parses `[reload]`. Warns if `settle` is set while `watch` is off.
+/// Parses `[reload]`, which controls configuration reloads. Warns if `settle` (how long changed files must
+/// stay unchanged before an automatic reload) is set while `watch` is off.
 fn parse_reload(mut table: TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> ReloadConfig {
     let (watch, settle) = (table.peek("watch"), table.peek("settle"));
     let reload = ReloadConfig {
@@ -444,7 +446,8 @@ fn parse_geoip(
     GeoipConfig { builtin, databases, geofeeds }
 }
 
-/// Parses `[explain]`, and returns the networks that may query `_why.<service>`.
+/// Parses `[explain]`, and returns the networks that may query `_why.<service>`, a debugging name that
+/// explains why a client gets its answer.
 fn parse_explain_allow(mut table: TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> Vec<Prefix> {
     let allow = take_prefix_list(&mut table, "allow", diagnostics);
     table.finish(diagnostics);

@@ -33,7 +33,7 @@ pub struct CookiesSection {
     pub secret_file: Option<SpannedValue<PathBuf>>,
 }
 
-/// Parses `[rrl]`.
+/// Parses `[rrl]`, the response rate limiting settings.
 pub(crate) fn parse_rrl(mut table: TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> RrlSection {
     let rrl = RrlSection {
         rate: table.take_integer("rate", diagnostics),
@@ -46,7 +46,7 @@ pub(crate) fn parse_rrl(mut table: TableReader<'_>, diagnostics: &mut Vec<Diagno
     rrl
 }
 
-/// Parses `[cookies]`.
+/// Parses `[cookies]`, the DNS cookie settings. Warns if `secret_file` is set while cookies are disabled.
 pub(crate) fn parse_cookies(mut table: TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> CookiesSection {
     let enabled = table.take_bool("enabled", diagnostics);
     let file = table.take("secret_file");

@@ -40,6 +40,8 @@ pub enum RawTsigSecret {
 }
 
 impl std::fmt::Debug for RawTsigSecret {
+    /// Writes `<redacted>` for an inline secret, or the path of a secret file, so that debug output never
+    /// reveals the secret.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             RawTsigSecret::Inline(_) => f.write_str("<redacted>"),
@@ -80,7 +82,8 @@ pub struct RawNotifyTarget {
     pub key: Option<SpannedValue<Name>>,
 }
 
-/// Parses one `[key."…"]` entry.
+/// Parses one `[key."…"]` table, which defines a TSIG key: its name, its algorithm, and its secret or secret
+/// file. Returns `None` if the name is invalid or the value is not a table.
 pub(crate) fn parse_tsig_key(
     value: &ConfigValue<'_>,
     diagnostics: &mut Vec<Diagnostic>,
@@ -121,7 +124,8 @@ pub(crate) fn parse_tsig_key(
     Some(RawTsigKey { name: name?, algorithm, algorithm_span, secret })
 }
 
-/// Parses `[transfer]`.
+/// Parses `[transfer]`: who may transfer zones (`allow`), which secondaries get NOTIFY messages (`notify`),
+/// and `strict_tls`. TSIG key names are not resolved yet.
 pub(crate) fn parse_transfer(
     mut table: TableReader<'_>,
     diagnostics: &mut Vec<Diagnostic>,
@@ -160,7 +164,8 @@ fn parse_transfer_grant(
     (is_valid && (from.is_some() || key.is_some())).then_some(RawTransferGrant { from, key })
 }
 
-/// Parses an element of `notify`: an address, or a table with `address` and an optional `key`.
+/// Parses an element of `notify` in `[transfer]`, a secondary to send NOTIFY messages to: an address, or a
+/// table with `address` and an optional TSIG `key`. Reports an invalid address and returns `None`.
 fn parse_notify_target(
     value: &ConfigValue<'_>,
     diagnostics: &mut Vec<Diagnostic>,

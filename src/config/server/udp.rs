@@ -55,6 +55,8 @@ pub struct XdpConfig {
 
 /// Compares values and ignores source spans.
 impl PartialEq for XdpConfig {
+    /// Compares the interface name and the zero-copy mode, ignoring where they appear in the configuration
+    /// file.
     fn eq(&self, other: &XdpConfig) -> bool {
         (&self.interface.value, self.zero_copy) == (&other.interface.value, other.zero_copy)
     }

@@ -156,7 +156,8 @@ impl GeofeedParser<'_> {
         )))
     }
 
-    /// Parses the fields of one line. Returns `None` if the line is skipped.
+    /// Parses the CSV fields of one geofeed line (RFC 8805) into an IP prefix and its location. Returns
+    /// `None`, with a warning, if the line is invalid and skipped.
     fn parse_entry(&mut self, fields: &[CsvField<'_>]) -> Option<GeofeedEntry> {
         let [country, region, city, postal_code] =
             [1, 2, 3, 4].map(|index| fields.get(index).filter(|field| !field.text.is_empty()));

@@ -181,8 +181,9 @@ enum RttOriginKey {
 }
 
 impl RttOriginKey {
-    /// Converts the clients that a round-trip time was measured from (such as a prefix, ASN or point) to a
-    /// hash key for finding duplicate rows. Stores coordinates as bit patterns for exact comparison.
+    /// Builds the hash key that detects duplicate rows in a round-trip time table. `from` says which clients
+    /// a row was measured from, such as a prefix, an ASN or coordinates. Coordinates are stored as bit
+    /// patterns for exact comparison.
     fn new(from: RttSource) -> RttOriginKey {
         match from {
             RttSource::Prefix(prefix) => RttOriginKey::Prefix(prefix),
@@ -382,7 +383,8 @@ fn parse_point(text: &str) -> Option<GeoPoint> {
     GeoPoint::new(lat.trim().parse().ok()?, lon.trim().parse().ok()?)
 }
 
-/// Returns a hint with the network of a prefix that has host bits set.
+/// Returns a "did you mean" hint for the invalid prefix `address/prefix_len`, which suggests the same prefix
+/// with its host bits cleared. Returns `None` if either part cannot be parsed.
 fn enclosing_network_hint(address: &str, prefix_len: &str) -> Option<String> {
     let address = address.parse().ok()?;
     let prefix = Prefix::new_masked(address, prefix_len.parse().ok().filter(|_| is_digits(prefix_len))?);

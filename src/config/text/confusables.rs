@@ -66,7 +66,8 @@ impl ConfusableChar {
     }
 }
 
-/// Returns the confusable characters in `text`, each with its byte offset and kind.
+/// Returns the characters in `text` that are invisible or easily mistaken for ASCII, such as curly quotes,
+/// each with its byte offset and kind.
 pub(crate) fn find_confusables(text: &str) -> impl Iterator<Item = (usize, char, ConfusableChar)> {
     text.char_indices()
         .filter_map(|(offset, character)| Some((offset, character, ConfusableChar::classify(character)?)))

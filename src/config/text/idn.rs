@@ -11,8 +11,9 @@ pub(crate) fn ascii_form_hint(name: &str) -> String {
     }
 }
 
-/// Converts each label of `name` to ASCII. Returns `None` if the name has escapes, or combining characters,
-/// which would need Unicode tables to compose.
+/// Converts an internationalized domain name to ASCII, encoding each non-ASCII label in its `xn--` form.
+/// Returns `None` if the name has escapes, or combining characters, which would need Unicode tables to
+/// compose.
 pub fn to_ascii_name(name: &str) -> Option<String> {
     let is_combining = |c: char| matches!(c, '\u{300}'..='\u{36f}' | '\\');
     if name.contains(is_combining) {
@@ -30,7 +31,7 @@ const BASE: u32 = 36;
 const T_MIN: u32 = 1;
 const T_MAX: u32 = 26;
 
-/// Encodes a label as Punycode (RFC 3492 §6.3).
+/// Encodes a label as Punycode (RFC 3492 §6.3), without the `xn--` prefix. Returns `None` on overflow.
 fn encode_punycode(label: &str) -> Option<String> {
     let mut out: String = label.chars().filter(char::is_ascii).collect();
     let basic = u32::try_from(out.len()).ok()?;

@@ -69,7 +69,8 @@ pub(crate) fn take_prefix_list(
     }
 }
 
-/// Adds a single warning for all prefixes in the list that are longer than a client subnet.
+/// Adds a single warning for all `prefixes` that are longer than an EDNS Client Subnet (/24 for IPv4, /56 for
+/// IPv6), because they may have no effect on ECS queries.
 pub(crate) fn warn_long_prefixes(prefixes: &[SpannedValue<Prefix>], diagnostics: &mut Vec<Diagnostic>) {
     let mut long = prefixes.iter().filter(|prefix| is_longer_than_client_subnet(prefix.value));
     diagnostics.extend(long.next().map(|first| long_prefix_warning(first, long.count())));
@@ -82,7 +83,8 @@ pub(crate) fn is_longer_than_client_subnet(prefix: Prefix) -> bool {
     prefix.prefix_len() > enclosing_subnet(prefix.address()).prefix_len()
 }
 
-/// Builds the warning that the prefix `first` and `more` others are [too long](is_longer_than_client_subnet).
+/// Builds the warning that the prefix `first` and `more` others may have no effect on ECS queries, because
+/// they are [longer than a client subnet](is_longer_than_client_subnet) (/24 for IPv4, /56 for IPv6).
 pub(crate) fn long_prefix_warning(first: &SpannedValue<Prefix>, more: usize) -> Diagnostic {
     let (prefix, more) = (first.value, format_and_more(more));
     let bits = enclosing_subnet(prefix.address()).prefix_len();

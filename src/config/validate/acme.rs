@@ -31,7 +31,9 @@ pub(super) fn resolve_challenges(
         .collect()
 }
 
-/// Validates the ACME challenge names of one zone. `origins` maps each zone's origin to its index.
+/// Validates and returns the names in `zone` (at `zone_index` in `config`) at which ACME clients may publish
+/// DNS-01 challenges. Reports duplicates, names that belong to a child zone and conflicting records.
+/// `origins` maps each zone's origin to its index.
 fn resolve_zone_challenges(
     config: &ParsedConfig,
     zone_index: usize,

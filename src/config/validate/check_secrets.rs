@@ -12,7 +12,8 @@ use crate::text::wording::format_value;
 use steerdns_core::base::tls_client::{ClientIdentity, ClientIdentityError};
 use steerdns_core::health::check::{CheckKind, CheckSecrets, MAX_STREAMID_LEN, StreamSuffix};
 
-/// Returns the secrets of a check. A secret whose file is unreadable or invalid is reported and omitted.
+/// Returns the secrets that a health check uses in its probes: its request key, SRT passphrase and TLS client
+/// identity. A secret whose file is unreadable or invalid is reported and omitted.
 pub(super) fn resolve_check_secrets(
     raw: &RawCheck,
     config: &ParsedConfig,

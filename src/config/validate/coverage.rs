@@ -19,9 +19,9 @@ use steerdns_core::topology::cluster::{ClusterId, Inventory, IpFamily};
 /// The maximum number of clusters listed in a message.
 const LISTED_CLUSTERS_MAX: usize = 4;
 
-/// Reports services that the clusters of their policy cannot fully serve: the policy has no clusters, a
-/// cluster has no health check, or an `only` rule or the fallback cluster lacks addresses in a family that
-/// the service answers.
+/// Reports services that some clients could not use, or whose failures would go unnoticed: the steering
+/// policy has no clusters, a cluster has no health check, or the fallback cluster or the clusters that a rule
+/// restricts clients to (`only`) lack addresses in an IP family that the service answers.
 pub(super) fn check_coverage(
     config: &ParsedConfig,
     key_index: &KeyIndex<'_>,
@@ -219,8 +219,8 @@ fn require_health_checks(
     diagnostics.push(diagnostic.with_hint("add `check = \"…\"` to the service or to the cluster"));
 }
 
-/// Builds the warning for a rule whose `only` list contains none of the policy's clusters, so that matching
-/// clients get no answer.
+/// Builds the warning for a steering rule that restricts its clients to a list of clusters (`only`), none of
+/// which is in `policy`, so that those clients get no answer. `list_span` is the location of that list.
 fn no_allowed_cluster_warning(list_span: &SourceSpan, policy: &Policy) -> Diagnostic {
     let message = format!(
         "none of these clusters is in policy `{}`, so clients that match this rule get no answer",

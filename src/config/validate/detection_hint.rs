@@ -28,7 +28,9 @@ pub(super) fn format_whole_seconds(duration: Duration) -> String {
     format_duration(Duration::from_secs(duration.as_secs() + u64::from(duration.subsec_nanos() > 0)))
 }
 
-/// Suggests lowering one key, if that is enough and still tolerates distant and lossy paths.
+/// Returns a hint that suggests lowering one setting of the health `check` (`timeout`, `interval`, or the
+/// failure count `fall`) so that it detects a failure within `limit`. Returns `None` if no single change is
+/// enough while still tolerating distant and lossy network paths.
 fn suggest_one_key(check: &HealthCheck, limit: Duration) -> Option<String> {
     let timeout = longest_fitting(SHORT_TTL_TIMEOUT, check.timeout, |timeout| {
         meets_limit(&HealthCheck { timeout, ..check.clone() }, limit)
@@ -51,8 +53,10 @@ fn suggest_one_key(check: &HealthCheck, limit: Duration) -> Option<String> {
     })
 }
 
-/// Suggests a short interval with the longest timeout that fits. For a TTL of 5 s, these are the settings
-/// that `steerdns init` writes.
+/// Returns a hint that suggests new values for several settings of the health `check` so that it detects a
+/// failure within `limit`: a short interval, with the longest timeout that still meets `limit`. For a TTL of
+/// 5 s, these are the settings that `steerdns init` writes. Returns `None` if no values work, or if the
+/// probes are too costly to run that often.
 fn suggest_several_keys(check: &HealthCheck, limit: Duration) -> Option<String> {
     if !has_quick_probes(&check.kind) {
         return None;
@@ -95,13 +99,15 @@ fn has_quick_probes(kind: &CheckKind) -> bool {
     }
 }
 
-/// Returns whether `check` detects a failure within `limit` on one nameserver.
+/// Returns whether the health `check` detects a failed node within `limit` in the worst case, not counting
+/// the time for the result to reach other nameservers.
 fn meets_limit(check: &HealthCheck, limit: Duration) -> bool {
     DetectionBound::worst_case(check).total() <= limit
 }
 
-/// Returns `max` if it fits, and otherwise the longest multiple of [`STEP`] from `min` to `max` that does.
-/// `fits` must also accept every duration below one that it accepts.
+/// Finds the longest duration from `min` to `max` that the predicate `fits` accepts: `max` itself, or else a
+/// multiple of [`STEP`], by binary search. Returns `None` if there is none. `fits` must also accept every
+/// duration below one that it accepts.
 fn longest_fitting(min: Duration, max: Duration, fits: impl Fn(Duration) -> bool) -> Option<Duration> {
     let longest = if fits(max) {
         max

@@ -71,12 +71,12 @@ fn lint_long_ttl(service: &ResolvedService<'_>) -> Option<Diagnostic> {
     })
 }
 
-/// Returns a diagnostic if `check` may take longer to detect a failure than the service's TTL or
-/// `detect_within`. `gossip_delay` is the additional time that a health verdict takes to reach all other
-/// nameservers.
+/// Returns a diagnostic if the health `check` may take longer to detect a failed node than the service's TTL
+/// or its `detect_within` limit. `gossip_delay` is the additional time that a health status takes to reach
+/// all other nameservers.
 ///
-/// Exceeding the TTL is only a note if `detect_within` allows it, or if it is due to `gossip_delay`: joining
-/// a fleet must not invalidate a configuration that meets its TTL on one nameserver.
+/// Exceeding the TTL is only a note if `detect_within` allows it, or if it is due to `gossip_delay`: adding
+/// peer nameservers must not invalidate a configuration that meets its TTL on one nameserver.
 fn check_detection_bound(
     service: &ResolvedService<'_>,
     check: &HealthCheck,

@@ -11,7 +11,8 @@ use steerdns_core::dns::dnssec::signer::RENEW_BEFORE_EXPIRY_SECS;
 use steerdns_core::dns::wire::name::Name;
 use steerdns_core::dns::zone::record::rtype;
 
-/// Reports records in signed zones that steerdns generates itself, and child zones without a delegation.
+/// Validates each DNSSEC-signed zone. Reports key records in its zone file, because steerdns generates those
+/// itself, and child zones on this server that it does not delegate.
 pub(super) fn check_signed_zones(config: &ParsedConfig, diagnostics: &mut Vec<Diagnostic>) {
     let mut children_by_parent: HashMap<&Name, Vec<&Name>> = HashMap::new();
     let origins: HashSet<&Name> = config.zones.iter().map(|zone| &zone.origin).collect();

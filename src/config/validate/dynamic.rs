@@ -51,8 +51,9 @@ pub(super) fn require_nodes(config: &mut ParsedConfig, diagnostics: &mut Vec<Dia
     }
 }
 
-/// Returns the inventory with `writer` set on each cluster that publishes its addresses in a dynamic zone by
-/// DNS UPDATE. This allows cluster and node names to be resolved before [`add_dynamic_clusters`] runs.
+/// Returns the list of all clusters (`inventory`) with the `writer` field set on each one that may register
+/// its addresses in a zone by DNS UPDATE. This lets the cluster and node names in the configuration be
+/// resolved before [`add_dynamic_clusters`] creates the clusters for those addresses.
 pub(super) fn mark_writer_clusters<'i>(
     config: &ParsedConfig,
     inventory: &'i Inventory,
@@ -72,8 +73,8 @@ pub(super) fn mark_writer_clusters<'i>(
 }
 
 /// Validates each zone's `[dynamic]` section (its DNS UPDATE settings) and looks up the TSIG keys and
-/// clusters that it names. Returns one entry per zone, `None` for a static one. The zones' services have no
-/// clusters until [`add_dynamic_clusters`] runs.
+/// clusters that it names. Returns one entry per zone, `None` for a zone without that section. The clusters
+/// that these zones' services steer clients to are added later, by [`add_dynamic_clusters`].
 pub(super) fn resolve_dynamic_zones(
     config: &ParsedConfig,
     inventory: &Inventory,
@@ -150,8 +151,8 @@ fn check_only_soa_and_ns(zone: &RawZone, raw: &RawDynamicConfig, diagnostics: &m
     }
 }
 
-/// Reports a TSIG key that a dynamic zone lists for two updaters, or for both an updater and a secondary. The
-/// key determines which records its holder sees, so it can have only one role.
+/// Reports a TSIG key that a zone's DNS UPDATE settings list twice, or that a secondary also uses for
+/// transfers. The key determines which records its holder sees, so each party needs its own.
 fn check_distinct_keys(
     raw: &RawDynamicConfig,
     secondaries: &SecondariesConfig,
@@ -183,7 +184,8 @@ fn check_distinct_keys(
     }
 }
 
-/// Reports zones directly below a dynamic zone, which cannot have delegations.
+/// Reports each configured zone whose parent zone accepts DNS UPDATE, because such a parent cannot have
+/// delegations.
 fn check_no_child_zones(config: &ParsedConfig, diagnostics: &mut Vec<Diagnostic>) {
     if config.zones.iter().all(|zone| zone.steering.dynamic.is_none()) {
         return;
@@ -211,9 +213,10 @@ fn check_no_child_zones(config: &ParsedConfig, diagnostics: &mut Vec<Diagnostic>
     }
 }
 
-/// Adds an inventory entry for each cluster that publishes addresses in a dynamic zone by DNS UPDATE, with a
-/// placeholder node that stands for those addresses, and points the policies of the zone's services at these
-/// entries. Reports an error and returns `None` if there are too many clusters.
+/// Lets the services of zones that accept DNS UPDATE steer clients to addresses that are registered at
+/// runtime. For each cluster that may register addresses, sets up a cluster in `parts` with one dummy node
+/// that stands in for them, and changes the services' steering policies to use it. Reports an error and
+/// returns `None` if there are too many clusters.
 pub(super) fn add_dynamic_clusters(parts: &mut PlanInput, diagnostics: &mut Vec<Diagnostic>) -> Option<()> {
     let PlanInput { zones, inventory, policies, checks, .. } = parts;
     // The load of dynamic names is unknown, so use the capacity of all other clusters combined, as for a CDN.
@@ -275,10 +278,12 @@ fn probes_depend_on_host(service: &Service, checks: &[Arc<HealthCheck>]) -> bool
     })
 }
 
-/// Sets up the inventory entry for the addresses that cluster `id` publishes by DNS UPDATE, with
-/// `placeholder` as its only node, and returns its ID. The entry is the cluster itself if it has no
-/// configured nodes, or else a new copy named after the zone or pattern `name`. Reports an error and returns
-/// `None` if there are too many clusters.
+/// Sets up the cluster that will hold the addresses that cluster `id` registers by DNS UPDATE, and returns
+/// its ID. Its only node is `placeholder`, a dummy that stands in for those addresses, and it gets the load
+/// `capacity`.
+///
+/// Reuses cluster `id` if it has no configured nodes, or else adds a copy to `inventory`, named after the
+/// zone or name pattern `name`. Reports an error and returns `None` if there are too many clusters.
 fn add_writer_cluster(
     inventory: &mut Inventory,
     id: ClusterId,
@@ -306,8 +311,8 @@ fn add_writer_cluster(
     Some(ClusterId(inventory.clusters.len() as u16 - 1))
 }
 
-/// Gives a service a copy of its policy with the cluster IDs translated through `ids`, if that changes the
-/// policy.
+/// Makes `service` use a copy of its steering policy in which each cluster ID that is a key in `ids` is
+/// replaced by its value, and appends that copy to `policies`. Does nothing if the copy would be identical.
 fn remap_service_policy(
     service: &mut Service,
     policies: &mut Vec<Policy>,
@@ -327,9 +332,9 @@ fn remap_service_policy(
     }
 }
 
-/// Returns an unused name for the copy of `cluster` that holds its dynamically updated addresses in the zone
-/// or name pattern `name`, such as `sin-k8s` for `sin` and k8s.example.com. Appends a number if that name is
-/// taken.
+/// Returns an unused cluster name for a copy of `cluster` that will hold the addresses it registers by DNS
+/// UPDATE. Joins `cluster` with the first label of the zone or name pattern `name`, such as `sin-k8s` for
+/// cluster `sin` and k8s.example.com, and appends a number if that is taken.
 fn unique_twin_key(cluster: &str, name: &Name, inventory: &Inventory) -> Arc<str> {
     let label = name.labels().find(|label| *label != b"*").unwrap_or_default();
     let label = label.iter().filter(|byte| byte.is_ascii_alphanumeric());

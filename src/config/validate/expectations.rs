@@ -41,8 +41,8 @@ pub(super) fn check_expectations(
     diagnostics.append(&mut node_errors);
 }
 
-/// Fully qualifies the nodes that an expectation (an assertion about which cluster a client gets) assumes to
-/// be `down`: `sin-1` becomes `sin/sin-1`.
+/// Expands the node names in the `down` list of `raw` to `cluster/node` form, so that `sin-1` becomes
+/// `sin/sin-1`. `raw` is a configured assertion about which cluster a client gets while those nodes are down.
 pub(super) fn qualify_down_targets(mut raw: RawExpectation, inventory: &Inventory) -> RawExpectation {
     for down in &mut raw.expectation.down {
         // A name that matches nothing has already been reported.

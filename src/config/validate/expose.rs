@@ -52,8 +52,9 @@ pub(super) fn add_exposed_names(config: &mut ParsedConfig, diagnostics: &mut Vec
     }
 }
 
-/// Reports `pathways = "nodes"` in `[https]` if no zone has node names, and notes each zone that has only
-/// cluster names.
+/// Validates `pathways = "nodes"` in `[https]`, which makes the Content Steering manifests for video players
+/// list individual nodes instead of clusters. Reports an error if no zone gives its nodes their own DNS names
+/// (`expose`), or else adds a note for each zone that names only its clusters.
 pub(super) fn check_node_pathways(config: &ParsedConfig, diagnostics: &mut Vec<Diagnostic>) {
     let https = config.server.https.as_ref();
     let Some(https) = https.filter(|https| https.value.pathways == PathwayMode::Nodes) else { return };
@@ -94,9 +95,9 @@ fn can_select_cluster(
     listed.is_none_or(|listed| listed.value.iter().any(matches_cluster))
 }
 
-/// Returns a warning if a per-cluster DNS name that `expose` generates would also send media players to
-/// failed nodes, because the cluster has no health check, even though a service's HTTP check detects which
-/// nodes are up.
+/// Returns a warning if a cluster has no health check of its own, so that the per-cluster DNS name that
+/// `expose` generates would resolve to failed nodes too. Warns only if a service in `zone` checks that
+/// cluster over HTTP, which suggests that media players use it.
 fn find_unchecked_cluster(
     expose: &RawExposeConfig,
     zone: &ZoneConfig,

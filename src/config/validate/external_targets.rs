@@ -89,9 +89,9 @@ pub(super) fn check_external_targets(
     }
 }
 
-/// Reports the SRV records, and the HTTPS and SVCB records below its name, of a service that may send clients
-/// to the CDN named `external_key`: only the CDN's operator can generate these. HTTPS and SVCB at the
-/// service's own name are allowed, because its CNAME leads to the CDN's records.
+/// Reports the SRV, HTTPS and SVCB records that `service` requests but cannot serve because it may send
+/// clients to the CDN named `external_key`: only the CDN's operator can generate them. HTTPS and SVCB records
+/// at the service's own name are allowed, because its CNAME leads to the CDN's records.
 fn check_bindings(service: &ResolvedService<'_>, external_key: &str, diagnostics: &mut Vec<Diagnostic>) {
     for binding in &service.raw.bindings {
         let is_at_service_name = binding.owner.value == service.raw.owner.value;
@@ -132,7 +132,8 @@ fn require_ipv4_clusters(
     }
 }
 
-/// Reports records that coexist with a service's CNAME (RFC 2181 §10.1), records that must not point to one
+/// Reports zone file records that conflict with services that answer with a CNAME, whose names and spans are
+/// in `aliases`. These are records at the same name (RFC 2181 §10.1), records that must not point to a CNAME
 /// (RFC 2181 §10.3, RFC 2782), and records at or below `steerdns.<zone>`, where steerdns generates cluster
 /// names.
 fn check_conflicting_records(

@@ -54,7 +54,8 @@ pub(super) fn check_https_ports(
     }
 }
 
-/// Returns the part of check `id` that probes plain HTTP, unless another part uses TLS or the HTTPS port.
+/// Returns the health check `id`, or one of its sub-checks if it is composite, that probes over plain HTTP.
+/// Returns `None` if there is none, or if any of them uses TLS or the HTTPS port.
 fn find_plain_http_check(checks: &[Arc<HealthCheck>], id: CheckId) -> Option<&HealthCheck> {
     let sub_checks: Vec<&HealthCheck> =
         leaf_checks(checks, id).into_iter().map(|id| &*checks[usize::from(id.0)]).collect();

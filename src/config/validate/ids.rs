@@ -70,7 +70,8 @@ impl<'w> KeyIndex<'w> {
         if region.is_empty() { self.resolve_cluster(key, diagnostics).into_iter().collect() } else { region }
     }
 
-    /// Returns whether a cluster is an external target, which is reached by host name.
+    /// Returns whether the cluster is an external provider such as a CDN, which has a host name instead of
+    /// its own nodes.
     pub(super) fn is_external(&self, id: ClusterId) -> bool {
         self.file.clusters[usize::from(id.0)].target.is_some()
     }

@@ -227,8 +227,8 @@ pub(crate) fn validate_config(
     })
 }
 
-/// Reports this server's `region` in `[fleet]` if it is not one of the `[vantage.…]` locations in
-/// clusters.toml, or is missing although such locations exist.
+/// Reports this nameserver's `region` in `[fleet]` if it is not one of the regions that health checks run
+/// from (the `[vantage.…]` tables in clusters.toml), or if it is missing although such regions are defined.
 fn check_fleet_region(config: &ParsedConfig, diagnostics: &mut Vec<Diagnostic>) {
     let Some(fleet) = &config.server.fleet else { return };
     let vantages: Vec<&str> = config.clusters.vantages.iter().map(|vantage| &*vantage.key.value).collect();
@@ -350,7 +350,8 @@ fn warn_infrequent_load_reports(file: &ClustersConfig, diagnostics: &mut Vec<Dia
     }
 }
 
-/// Builds the cluster inventory, resolving each cluster's check name to an ID.
+/// Builds the list of all clusters and their nodes from the parsed clusters.toml, resolving each cluster's
+/// health check name to an ID.
 fn build_inventory(
     file: &ClustersConfig,
     key_index: &ids::KeyIndex<'_>,

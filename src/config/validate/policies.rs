@@ -226,7 +226,8 @@ pub(super) struct UniquePolicies {
     pub(super) rule_spans: Vec<Vec<SourceSpan>>,
 }
 
-/// Returns a copy of `base` that uses only `clusters`.
+/// Returns a copy of the steering policy `base` with all clusters other than `clusters` removed from its
+/// cluster list, rules, traffic splits and round-trip times.
 fn restrict_policy(base: &Policy, clusters: &[ClusterId]) -> Policy {
     Policy {
         // Keep the policy's order, which breaks ties between equally distant clusters.
@@ -351,9 +352,10 @@ fn resolve_policy(
     }
 }
 
-/// Returns the clusters of a policy that lists none: all clusters with nodes, plus the external ones (reached
-/// by host name) that one of its rules or traffic splits names. Otherwise, adding a CDN to clusters.toml
-/// would turn every such service into a CNAME.
+/// Returns the clusters that a steering policy without a `clusters` list chooses from: all that have their
+/// own nodes, plus each CDN (a cluster reached by host name) that its rules or traffic splits name. Other
+/// CDNs are left out, so that adding one to clusters.toml does not turn every service with such a policy into
+/// a CNAME.
 fn default_clusters(raw: &RawPolicy, key_index: &KeyIndex<'_>) -> Vec<ClusterId> {
     let rule_keys = raw.rules.iter().flat_map(|rule| rule.order.clusters());
     let shares = raw.share.iter().chain(raw.rules.iter().filter_map(|rule| rule.share.as_ref()));

@@ -56,8 +56,8 @@ pub(super) fn check_probe_overrides(
     }
 }
 
-/// Returns a note about the first node of a cluster that redirects checks with different ports to a single
-/// probe port.
+/// Returns a note about the first node of `cluster` whose `probe` setting redirects health `checks` for
+/// different ports to a single port, because the failure of one service port could then go unnoticed.
 fn find_shared_probe_port(
     config: &ParsedConfig,
     id: ClusterId,

@@ -49,10 +49,10 @@ pub(super) fn resolve_tsig_keys(
     config.server.keys.iter().map(key).collect()
 }
 
-/// Returns the algorithm and secret of a key whose `secret_file` contains `bytes`.
-///
-/// Adds a note if the file disagrees with steerdns.toml, because the peer usually reads the same file and
-/// would reject every signature.
+/// Parses `bytes`, the contents of the `secret_file` of the TSIG key `raw`, into the key's algorithm and
+/// secret. Reports an invalid file and returns `None`. Adds a note if the file's key name or algorithm
+/// differs from steerdns.toml, because the other server usually reads the same file and would reject every
+/// signature.
 fn parse_secret_file(
     raw: &RawTsigKey,
     path: &SpannedValue<PathBuf>,
@@ -164,7 +164,8 @@ pub(super) fn resolve_zone_secondaries(
     secondaries
 }
 
-/// Validates the `[transfer]` section of steerdns.toml.
+/// Validates the `[transfer]` section of steerdns.toml, the default zone transfer settings. Reports TSIG key
+/// names that are not in `keys`, and a `notify` list without an `allow` list.
 pub(super) fn check_server_transfer(
     config: &ParsedConfig,
     keys: &[Arc<TsigKey>],
@@ -173,7 +174,8 @@ pub(super) fn check_server_transfer(
     resolve_transfer(&config.server.transfer, keys, diagnostics);
 }
 
-/// Resolves the TSIG key names in a `[transfer]` section.
+/// Converts a parsed `[transfer]` section into the settings for who may transfer a zone and who gets NOTIFY
+/// messages. Looks up its TSIG key names in `keys`, and reports unknown ones.
 fn resolve_transfer(
     raw: &RawTransferConfig,
     keys: &[Arc<TsigKey>],

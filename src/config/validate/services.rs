@@ -32,9 +32,9 @@ pub(super) struct ResolvedService<'w> {
 }
 
 impl ResolvedService<'_> {
-    /// Converts this into the `Service` used for answering queries. `policy_ids` maps indices in the policy
-    /// table to the IDs of the deduplicated policies. Returns `None` if its policy or fallback cluster is
-    /// unknown.
+    /// Converts this validated service (steered name) into the `Service` used for answering queries.
+    /// `policy_ids` maps the index of each parsed steering policy to its final ID after identical policies
+    /// were merged. Returns `None` if the service names an unknown policy or fallback cluster.
     pub(super) fn into_service(
         self,
         policy_ids: &std::collections::HashMap<usize, PolicyId>,
@@ -149,9 +149,9 @@ pub(super) fn resolve_services<'w>(
     services
 }
 
-/// Reports a service's HTTPS, SVCB and SRV records that conflict with other records, or that need per-cluster
-/// or per-node names that the zone does not `expose`. `seen_bindings` tracks the owners and types that the
-/// zone's services already use.
+/// Reports the HTTPS, SVCB and SRV records requested by `service` that conflict with other records, or whose
+/// targets would be per-cluster or per-node DNS names that the zone's `expose` setting does not generate.
+/// `seen_bindings` tracks the owners and types that the zone's services already use.
 fn check_bindings<'w>(
     service: &'w RawService,
     file: &RawZone,

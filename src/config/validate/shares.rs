@@ -51,8 +51,9 @@ pub(super) fn resolve_share(
     TrafficShare { groups }
 }
 
-/// Returns the clusters that `name` stands for in a traffic split (`share`): one cluster, all clusters of a
-/// region, or, for `own`, those of `clusters` that have nodes instead of an external host name.
+/// Returns the clusters that `name` stands for in a policy's traffic split (its `share` setting): one
+/// cluster, or all clusters of a region. The keyword `own` stands for those of the policy's `clusters` that
+/// have their own nodes, unlike a CDN.
 fn resolve_group_clusters(
     name: &SpannedValue<Arc<str>>,
     clusters: &[ClusterId],
@@ -65,8 +66,9 @@ fn resolve_group_clusters(
     key_index.resolve_cluster_or_region(name, diagnostics)
 }
 
-/// Returns a copy of the traffic split `share` whose groups contain only `clusters`. The clients assigned to
-/// a group that becomes empty get the remaining clusters in their usual order.
+/// Returns a copy of `share`, which splits clients among groups of clusters, with all clusters other than
+/// `clusters` removed from each group. Clients assigned to a group that becomes empty are steered among the
+/// remaining clusters as if there were no split.
 pub(super) fn restrict_share(share: &TrafficShare, clusters: &[ClusterId]) -> TrafficShare {
     let group = |group: &ShareGroup| ShareGroup {
         clusters: group.clusters.iter().copied().filter(|id| clusters.contains(id)).collect(),

@@ -207,9 +207,9 @@ fn parse_name_pattern(
 }
 
 impl RawNamePattern {
-    /// Builds the service that steers the dynamically added names matching this pattern, inheriting unset
-    /// settings from `default`. Reports clusters that are not among `writers`, the clusters that may update
-    /// the zone.
+    /// Builds the service (steering settings) for the names that are added by DNS UPDATE and match this
+    /// pattern, inheriting unset settings from the zone's `default` service. Reports clusters in the
+    /// pattern's list that are not among `writers`, the clusters that may update the zone.
     fn into_service(
         self,
         default: &RawService,
@@ -243,9 +243,10 @@ impl RawNamePattern {
     }
 }
 
-/// Returns the `policy` and `clusters` fields for the service `owner`, which may use only `clusters`. With a
-/// `named` policy, both are returned as given. Otherwise, returns an inline policy that orders `clusters` by
-/// distance to the client, and no separate list.
+/// Returns the values for the `policy` and `clusters` fields of the service at `owner`, so that it steers
+/// clients only to `clusters`. If the service refers to a steering policy by name (`named`), returns that
+/// policy and `clusters` unchanged. Otherwise, returns a new policy that orders `clusters` by distance to the
+/// client, and `None` because no separate list is needed.
 fn policy_for_clusters(
     named: Option<ServicePolicy>,
     clusters: ClusterList,

@@ -196,7 +196,7 @@ fn parse_root_table(
     }
 }
 
-/// Parses `[dnssec]`. Returns `None` unless `sign` is true.
+/// Parses a zone's `[dnssec]` table into its signing settings. Returns `None` unless `sign` is true.
 fn parse_dnssec(
     value: &ConfigValue<'_>,
     diagnostics: &mut Vec<Diagnostic>,
@@ -281,7 +281,9 @@ fn parse_service(
     })
 }
 
-/// Takes a service's `spread_answers`, and notes its effect on routing if it is above 1.
+/// Removes the `spread_answers` key from a service's `table` and returns its value, the number of clusters in
+/// each answer. Adds a note if it is above 1, because resolvers shuffle records and so send some clients to a
+/// more distant cluster.
 fn take_spread_answers(table: &mut TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> u8 {
     let span = table.peek("spread_answers").map(|value| value.key_span);
     let count: u8 = table.take_integer("spread_answers", diagnostics);
@@ -349,7 +351,9 @@ fn parse_all_down(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) ->
     None
 }
 
-/// Parses a service's policy, either named or inline. With neither, all clusters are ranked by distance.
+/// Parses the steering policy in a service's `table`: either a `policy` key that names one, or inline policy
+/// keys. With neither, all clusters are ordered by distance to the client. `value` is the service's entry,
+/// and `owner` is its DNS name, if valid.
 fn parse_service_policy(
     value: &ConfigValue<'_>,
     owner: Option<&Name>,

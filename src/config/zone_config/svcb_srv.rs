@@ -26,7 +26,7 @@ pub struct RawServiceBinding {
 }
 
 impl RawServiceBinding {
-    /// Returns the mnemonic of the record type.
+    /// Returns the name of the record type that the service requests: `HTTPS`, `SVCB` or `SRV`.
     pub(crate) fn rtype_name(&self) -> &'static str {
         match self.rtype {
             rtype::HTTPS => "HTTPS",

@@ -48,7 +48,8 @@ pub fn lint_dangling_targets(
     collector.finish();
 }
 
-/// Returns the target of an NS, CNAME or MX record, and the term for it in messages.
+/// Returns the name that an NS, CNAME or MX record points to, preceded by its description for messages, such
+/// as `mail exchanger`. Returns `None` for other types, or if the name is the root, as in a null MX.
 fn record_target(record: &Record) -> Option<(&'static str, Name)> {
     let (role, offset) = match record.rtype {
         rtype::NS => ("nameserver", 0),
@@ -116,7 +117,8 @@ impl<'a> TargetLinter<'a> {
         TargetLinter { zone, is_steered, owners, existing_names }
     }
 
-    /// Returns a warning if the target of an NS, MX or CNAME record is unusable.
+    /// Returns a warning if a CNAME `record` points to a nonexistent name, or an NS or MX record points to an
+    /// alias or a name without addresses. `span` is the record's location.
     fn check_target(&self, record: &Record, span: &SourceSpan) -> Option<Diagnostic> {
         let (owner, (role, target)) = (&record.owner, record_target(record)?);
         let warning = |message: String| Diagnostic::warning(span.clone(), message);
@@ -152,8 +154,9 @@ impl<'a> TargetLinter<'a> {
         })
     }
 
-    /// Returns a message and hint if `name`, from the RDATA field `role`, looks mistyped. A wildcard may
-    /// match the name and hide the typo.
+    /// Returns a message and hint if `name`, a domain name in the RDATA of `record`, looks mistyped, such as
+    /// by a missing trailing dot. `role` names its RDATA field in the message. A wildcard may match the name
+    /// and hide the typo.
     fn find_name_typo(&self, record: &Record, role: &str, name: &Name) -> Option<(String, String)> {
         let zone = &self.zone.origin;
         if self.existing_names.contains(name.as_wire()) {
@@ -187,7 +190,9 @@ impl<'a> TargetLinter<'a> {
         Some((format!("{subject} does not exist"), hint))
     }
 
-    /// Returns what an address query for `name` would find.
+    /// Looks up `name` in the zone being linted as an address query would, and returns whether it exists with
+    /// or without an address, is an alias, is delegated or is missing. Names outside the zone and steered
+    /// names are assumed to be valid.
     fn lookup(&self, name: &Name) -> TargetLookup {
         let origin_len = self.zone.origin.as_wire().len();
         if !name.is_within(&self.zone.origin) {

@@ -43,7 +43,8 @@ impl<'a> DiagnosticCollector<'a> {
         DiagnosticCollector { diagnostics, counts: [0; SEVERITIES.len()], causes: Vec::new() }
     }
 
-    /// Reports a diagnostic, or only counts it once the limit is reached.
+    /// Adds a diagnostic to the output. Once the zone file has reached the limit for that severity, only
+    /// counts it.
     pub(super) fn report(&mut self, diagnostic: Diagnostic) {
         let count = &mut self.counts[diagnostic.severity as usize];
         *count += 1;
@@ -71,7 +72,8 @@ impl<'a> DiagnosticCollector<'a> {
         self.counts[Severity::Error as usize] > 0
     }
 
-    /// Reports how many diagnostics were suppressed.
+    /// Ends the collection for a zone file by reporting how many diagnostics were omitted, because they
+    /// repeated an earlier problem or exceeded the limit.
     pub(super) fn finish(self) {
         for (_, index, repeats) in self.causes.into_iter().filter(|(.., repeats)| *repeats > 0) {
             if let Some(diagnostic) = index.and_then(|index| self.diagnostics.get_mut(index)) {

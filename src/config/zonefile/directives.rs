@@ -56,8 +56,8 @@ impl ZoneParser<'_> {
         reject_extra_tokens(source_text, tokens, max_tokens)
     }
 
-    /// Parses a directive's origin argument, and adds a note if it looks mistyped. A relative name is
-    /// appended to the previous origin, as in BIND.
+    /// Parses `token`, the origin argument of an `$ORIGIN` or `$INCLUDE` directive, and adds a note if it
+    /// looks mistyped. A relative name gets the `previous` origin appended, as in BIND.
     fn parse_and_lint_origin(
         &mut self,
         source_text: &SourceText<'_>,
@@ -155,7 +155,8 @@ impl ZoneParser<'_> {
     }
 }
 
-/// Parses `token` as an origin, relative to the `previous` one.
+/// Parses `token`, the origin argument of an `$ORIGIN` or `$INCLUDE` directive. A relative name gets the
+/// `previous` origin appended.
 fn parse_origin(
     source_text: &SourceText<'_>,
     token: ZoneToken,
@@ -187,7 +188,8 @@ fn require_argument(
     })
 }
 
-/// Fails at the first token beyond `max_tokens`, a count that includes the directive itself.
+/// Returns an "unexpected argument" error if a zone file directive such as `$TTL` has more than `max_tokens`
+/// tokens, counting its keyword.
 fn reject_extra_tokens(
     source_text: &SourceText<'_>,
     tokens: &[ZoneToken],

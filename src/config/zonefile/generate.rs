@@ -40,7 +40,8 @@ enum NumberBase {
 }
 
 impl GenerateDirective {
-    /// Parses the directive. The first of `tokens` is `$GENERATE` itself.
+    /// Parses a zone file's `$GENERATE` directive from its `tokens`, which point into `text`. The first token
+    /// is `$GENERATE` itself.
     pub(super) fn parse(text: &str, tokens: &[ZoneToken]) -> Result<GenerateDirective, ZoneSyntaxError> {
         let [directive, range, owner, header @ .., data] = tokens else {
             let range = tokens.last().map_or(0..0, ZoneToken::range);

@@ -9,7 +9,8 @@ use steerdns_core::dns::wire::name::Name;
 use steerdns_core::dns::zone::record::rtype;
 
 impl ZoneParser<'_> {
-    /// Reports likely errors in the explicit owner of a record of type `rtype`.
+    /// Reports likely mistakes in `owner`, the name written as `token` at the start of a record of type
+    /// `rtype`, such as non-ASCII characters or a missing trailing dot.
     pub(super) fn lint_owner(
         &mut self,
         source_text: &SourceText<'_>,

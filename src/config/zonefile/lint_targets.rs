@@ -84,7 +84,8 @@ pub(super) fn guess_intended_fqdn(target: &Name, zone: &Name) -> Option<String> 
     fqdn.map(|fqdn| format!("{}.", fqdn.escape_debug()))
 }
 
-/// Returns the part of `target` before the zone name with a trailing dot, or `None` if that part is a single
+/// Returns the name that `target` would be if it had been written with a trailing dot, so that `zone` was not
+/// appended: `mail.example.net.` for `mail.example.net.<zone>`. Returns `None` if that name has only one
 /// label.
 pub(super) fn relative_part_as_fqdn(target: &Name, zone: &Name) -> Option<String> {
     let relative_part = strip_zone_suffix(target, zone);

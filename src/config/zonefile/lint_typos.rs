@@ -41,7 +41,8 @@ pub(super) fn find_root_cause(text: &str, tokens: &[ZoneToken], error: ZoneSynta
     typo.unwrap_or(error)
 }
 
-/// Returns a likely typo in an owner name that parsed successfully.
+/// Returns a likely typo in `token`, an owner name in the zone file `text` that parsed successfully: another
+/// language's comment marker, a misplaced `@`, or a character that is invisible or only looks like ASCII.
 pub(super) fn find_owner_typo(text: &str, token: ZoneToken) -> Option<ZoneSyntaxError> {
     let raw = token.raw_text(text);
     if let Some(marker) = foreign_comment_marker(raw).filter(|_| token.is_unquoted()) {
@@ -102,10 +103,9 @@ fn foreign_comment_marker(text: &str) -> Option<&'static str> {
     FOREIGN_COMMENT_MARKERS.into_iter().find(|marker| text.starts_with(marker))
 }
 
-/// Detects the first confusable character in a token.
-///
-/// Quoted prose may contain any character. In a quoted string, a confusable counts only if the rest is ASCII,
-/// and a visible one only in a machine-readable record (`v=…`).
+/// Returns an error for the first character in a zone file `token` that is invisible or easily mistaken for
+/// ASCII, such as a curly quote. Quoted prose may contain any character, so in a quoted string such a
+/// character counts only if the rest is ASCII, and a visible one only in a machine-readable record (`v=…`).
 fn find_confusable_in_token(text: &str, token: ZoneToken) -> Option<ZoneSyntaxError> {
     let raw = token.raw_text(text);
     let (_, character, kind) = find_confusables(raw)
@@ -115,19 +115,21 @@ fn find_confusable_in_token(text: &str, token: ZoneToken) -> Option<ZoneSyntaxEr
     (!is_prose).then(|| confusable_error(token, character, kind))
 }
 
-/// Builds the error for a `token` that contains the confusable `character`, with the hint for its `kind`.
+/// Builds the error for a zone file `token` that contains `character`, which is invisible or easily mistaken
+/// for ASCII. `kind` selects the hint that says what to type instead.
 fn confusable_error(token: ZoneToken, character: char, kind: ConfusableChar) -> ZoneSyntaxError {
     ZoneSyntaxError::new(token.range(), format!("found {}", kind.describe(character))).with_hint(kind.hint())
 }
 
-/// Returns whether `text` starts with `v=` like SPF, DKIM and DMARC records, ignoring leading confusable
-/// characters such as quotes.
+/// Returns whether `text` starts with `v=` like SPF, DKIM and DMARC records, ignoring leading characters that
+/// are invisible or only look like ASCII, such as curly quotes.
 fn has_version_tag(text: &str) -> bool {
     let text = text.trim_start_matches(|c| ConfusableChar::classify(c).is_some());
     text.get(..2).is_some_and(|tag| tag.eq_ignore_ascii_case("v="))
 }
 
-/// Detects a trailing comment in another language's syntax, whose words were parsed as additional strings.
+/// Returns an error if the strings of a TXT or SPF record (`fields`) end with a comment in another language's
+/// syntax, such as `# …`. A zone file treats its words as additional strings.
 fn find_foreign_comment(text: &str, fields: &[ZoneToken]) -> Option<ZoneSyntaxError> {
     let mut unquoted = fields[1..].iter().filter(|token| token.is_unquoted());
     let (token, marker) =
@@ -171,8 +173,9 @@ fn find_literal_quotes(text: &str, fields: &[ZoneToken]) -> Option<ZoneSyntaxErr
     )
 }
 
-/// Detects several strings that were intended as one string with spaces. Clients concatenate strings without
-/// a separator (RFC 7208 §3.3, RFC 6376 §3.6.2.2).
+/// Returns an error if the strings of a TXT or SPF record (`fields`) were probably intended as one string
+/// with spaces, such as unquoted words or adjacent SPF terms. Clients concatenate strings without a separator
+/// (RFC 7208 §3.3, RFC 6376 §3.6.2.2).
 fn find_missing_space(text: &str, fields: &[ZoneToken]) -> Option<ZoneSyntaxError> {
     let is_spf = fields[0].raw_text(text).get(..6).is_some_and(|tag| tag.eq_ignore_ascii_case("v=spf1"));
     fields.windows(2).find_map(|pair| {

@@ -99,8 +99,9 @@ pub fn parse_zone_file(
     parse_zone_file_with_dialect(source, origin, ZoneDialect::default(), include, diagnostics).0
 }
 
-/// Like [`parse_zone_file`], but for another server's zone file. Also returns the entries with
-/// server-specific record types.
+/// Parses another DNS server's zone file for the zone `origin`, like [`parse_zone_file`]. `dialect` gives
+/// that server's default TTL and its nonstandard record types, such as gdnsd's DYNA. Entries of those types
+/// are returned separately.
 pub(crate) fn parse_zone_file_with_dialect(
     source: &Arc<SourceFile>,
     origin: &Name,
@@ -215,7 +216,8 @@ impl SourceText<'_> {
         }
     }
 
-    /// Like [`SourceText::error_diagnostic`], for problems that do not prevent the file from loading.
+    /// Converts a parse `error` in this zone file text to a diagnostic with the given `severity`. Use it
+    /// instead of [`SourceText::error_diagnostic`] for problems that do not prevent the file from loading.
     fn diagnostic_with_severity(&self, severity: Severity, error: ZoneSyntaxError) -> Diagnostic {
         Diagnostic { severity, ..self.error_diagnostic(error) }
     }

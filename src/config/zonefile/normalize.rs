@@ -33,8 +33,9 @@ pub(crate) struct NormalizedZoneFile {
     pub includes: Vec<(String, Name)>,
 }
 
-/// Rewrites a file of `zone` from `syntax` to standard syntax. `origin` is the file's initial origin. Every
-/// edit stays on its line.
+/// Rewrites a zone file of `zone` from another server's `syntax`, such as gdnsd's or PowerDNS's, to standard
+/// master file syntax. `origin` is the file's initial origin. Every edit stays on its line, so line numbers
+/// are unchanged.
 pub(crate) fn normalize_zone_file(
     source: &Arc<SourceFile>,
     zone: &Name,

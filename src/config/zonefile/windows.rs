@@ -36,7 +36,8 @@ pub(super) fn strip_timestamp(
     Some(note.with_hint("remove the timestamp; BIND, NSD and Knot reject it"))
 }
 
-/// Returns a warning if the entry is a WINS record, which is skipped.
+/// Returns a warning if the zone file entry in `tokens` is a Windows WINS record, which is skipped.
+/// `header_start` is the index of the token after the owner.
 pub(super) fn detect_wins_record(
     text: &str,
     tokens: &[ZoneToken],

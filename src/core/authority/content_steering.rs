@@ -63,7 +63,9 @@ pub struct Pathway {
 }
 
 impl Pathway {
-    /// Looks up the pathway with this [ID](Pathway::id). A node that no longer exists counts as its cluster.
+    /// Looks up the cluster or node that a video player names by this Content Steering pathway
+    /// [ID](Pathway::id). A node that no longer exists counts as its cluster. Returns `None` if the cluster
+    /// is unknown.
     pub fn parse(inventory: &Inventory, id: &str) -> Option<Pathway> {
         let (node_key, cluster_key) = id.split_once('.').unwrap_or(("", id));
         let cluster = inventory.find_id(cluster_key)?;
@@ -71,9 +73,9 @@ impl Pathway {
         Some(Pathway { cluster, node })
     }
 
-    /// Returns the ID by which players know the pathway: `<cluster>` or `<node>.<cluster>`. Players ignore a
-    /// clone whose ID they already know, so an ID must always stand for the same hostname. Keys contain no
-    /// dots, so IDs are unique.
+    /// Returns the ID by which video players know this Content Steering pathway: `<cluster>` or
+    /// `<node>.<cluster>`. Players ignore a pathway definition (clone) whose ID they already know, so an ID
+    /// must always stand for the same hostname. Cluster and node names contain no dots, so IDs are unique.
     pub fn id(self, inventory: &Inventory) -> String {
         let cluster = inventory.cluster(self.cluster);
         match self.node {
@@ -117,9 +119,11 @@ pub enum PathwayError {
     NotExposed,
 }
 
-/// Ranks the pathways that a video player should use for `service`. Players leave a drained cluster or node
-/// gradually, and return to a better cluster at the same pace. They keep their node while it is healthy. All
-/// other players go where DNS sends them.
+/// Ranks the pathways (clusters or nodes to load from) that a video player should use for `service` under
+/// Content Steering.
+///
+/// Players leave a drained cluster or node gradually, and return to a better cluster at the same pace. They
+/// keep their node while it is healthy. All other players go where DNS sends them.
 ///
 /// # Errors
 /// See [`PathwayError`].
@@ -147,8 +151,8 @@ pub fn rank_pathways(
     }
 }
 
-/// Ranks the pathways that a video player should use (Content Steering), following the DNS preference order
-/// of `route`, which covers one address family.
+/// Ranks the pathways (clusters or nodes to load from) that a video player should use under Content Steering.
+/// Follows the cluster preference order that DNS uses for `route`, a service in one address family.
 fn rank_for_route(
     snapshot: &Snapshot,
     route: &ServiceRoute,

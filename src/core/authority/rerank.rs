@@ -83,7 +83,9 @@ pub struct RerankMeasurements {
 }
 
 impl Reranker {
-    /// Creates a reranker that starts from the cluster demand that a previous run learned.
+    /// Creates a reranker, which adjusts clients' cluster preference orders for load and path quality. It
+    /// starts from `learned`, each cluster's demand as derived from load reports before the server restarted,
+    /// by cluster name.
     pub fn from_learned_demand(learned: HashMap<Arc<str>, LearnedDemand>) -> Reranker {
         Reranker { restored_demand: learned, ..Reranker::default() }
     }
@@ -150,8 +152,9 @@ impl Reranker {
         RankAdjustments { groups, cluster_balances: clusters, shortage: short, ..reranking }
     }
 
-    /// Switches to a new plan after a reload. Preserves the path penalties and load balancer state of the
-    /// clusters and preference lists that an operator would consider unchanged.
+    /// Switches to a reloaded configuration (`plan`). Preserves the latency penalties for degraded network
+    /// paths and the load balancer state of the clusters and cluster preference lists that an operator would
+    /// consider unchanged.
     fn switch_plan(&mut self, plan: &Arc<Plan>) {
         let weights = match plan.balance {
             Some(_) => compute_list_weights(plan),
@@ -301,8 +304,8 @@ fn update_penalties(
     plan.groups.iter().zip(penalties).map(update_group).collect()
 }
 
-/// Returns the cluster demand to persist for the next run. Includes only clusters that are up and whose nodes
-/// report load.
+/// Returns each cluster's demand as the load balancer derived it from load reports, as a fraction of its
+/// capacity, to be saved across a restart. Includes only clusters that are up and whose nodes report load.
 pub fn collect_learned_demand(plan: &Plan, reranking: &RankAdjustments) -> Vec<(Arc<str>, LearnedDemand)> {
     let clusters = plan.inventory.clusters.iter().zip(&reranking.cluster_balances);
     let reporting = clusters.filter(|(_, share)| share.is_load_known && share.role != BalanceRole::Down);
@@ -367,9 +370,9 @@ impl CurrentCosts {
     }
 }
 
-/// Finds the old plan's counterpart of each cluster preference list in the new plan, in the row order of the
-/// load balancer's table, so that its state survives a reload. `old` and `new` pair a plan with each list's
-/// share of demand.
+/// Finds the counterpart in the old configuration of each cluster preference list in the reloaded one, so
+/// that the load balancer's state survives a reload. The result has one entry per new list, in the load
+/// balancer's order. `old` and `new` pair a configuration with each list's share of demand.
 fn find_list_origins(
     remap: &PlanRemap,
     old: (&Plan, &[Vec<f64>]),
@@ -416,8 +419,8 @@ fn group_lists<'p>(plan: &'p Plan, group: &ServiceGroup) -> &'p [RankedList] {
     &plan.maps[usize::from(group.map)].policy_map.lists
 }
 
-/// Returns whether two plans have the same clusters, service groups and cluster preference lists, so that
-/// load and path quality adjustments for one also apply to the other.
+/// Returns whether two compiled configurations have the same clusters, service groups and cluster preference
+/// lists, so that load and path quality adjustments for one also apply to the other.
 pub(crate) fn has_same_lists(a: &Plan, b: &Plan) -> bool {
     let (clusters, others) = (&a.inventory.clusters, &b.inventory.clusters);
     let is_same = |(group, other_group): (&ServiceGroup, &ServiceGroup)| {

@@ -251,7 +251,7 @@ impl Exposition {
         write_sample(&mut self.text, &format!("{name}_count"), labels, cumulative.into());
     }
 
-    /// Returns the finished text.
+    /// Returns all metrics written so far, in the Prometheus text format.
     pub fn into_text(self) -> String {
         self.text
     }

@@ -28,6 +28,7 @@ impl ProcessGroupGuard {
 }
 
 impl Drop for ProcessGroupGuard {
+    /// Kills all remaining processes in the process group with SIGKILL.
     fn drop(&mut self) {
         if let Some(group) = self.0 {
             // An error means that no processes remain.

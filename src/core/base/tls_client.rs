@@ -110,6 +110,7 @@ impl ClientIdentity {
 
 /// The certificate determines the key, so only the chains are compared.
 impl PartialEq for ClientIdentity {
+    /// Returns whether both have the same certificate chain. The private keys are not compared.
     fn eq(&self, other: &ClientIdentity) -> bool {
         self.0.cert == other.0.cert
     }
@@ -118,6 +119,7 @@ impl PartialEq for ClientIdentity {
 impl Eq for ClientIdentity {}
 
 impl fmt::Debug for ClientIdentity {
+    /// Writes only the type name, without the certificate or private key.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("ClientIdentity").finish_non_exhaustive()
     }
@@ -165,6 +167,9 @@ struct ServerVerifier {
 }
 
 impl ServerCertVerifier for ServerVerifier {
+    /// Accepts the server's certificate if it is valid at `now` and for `name`, and either is itself one of
+    /// the trusted roots or chains to one. Accepts any certificate if the verifier has no roots (verification
+    /// is off).
     fn verify_server_cert(
         &self,
         leaf: &CertificateDer<'_>,
@@ -193,6 +198,7 @@ impl ServerCertVerifier for ServerVerifier {
         Ok(ServerCertVerified::assertion())
     }
 
+    /// Verifies the server's TLS 1.2 handshake signature, using only the public key from `certificate`.
     fn verify_tls12_signature(
         &self,
         message: &[u8],
@@ -212,6 +218,7 @@ impl ServerCertVerifier for ServerVerifier {
         }
     }
 
+    /// Verifies the server's TLS 1.3 handshake signature, using only the public key from `certificate`.
     fn verify_tls13_signature(
         &self,
         message: &[u8],
@@ -226,6 +233,7 @@ impl ServerCertVerifier for ServerVerifier {
         )
     }
 
+    /// Returns the signature schemes that this verifier accepts in a TLS handshake.
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         self.algorithms.supported_schemes()
     }

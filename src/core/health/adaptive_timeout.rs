@@ -39,7 +39,8 @@ impl AdaptiveTimeout {
         *self = AdaptiveTimeout::default();
     }
 
-    /// Returns the typical probe duration, or `None` before the first success.
+    /// Returns the typical duration of recent successful health probes (their 33rd percentile), or `None`
+    /// before the first success.
     pub(crate) fn typical_duration(&self) -> Option<Duration> {
         let mut sorted = self.durations.clone();
         sorted.sort_unstable();

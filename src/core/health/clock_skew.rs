@@ -72,8 +72,10 @@ impl ClockSkewDetector {
         if is_skewed { behind } else { Duration::ZERO }
     }
 
-    /// Returns whether the true time could be `file_time`, taken from one of this server's files, although
-    /// the clock shows `unix_time`. A clock that was briefly ahead also leaves such files behind.
+    /// Returns whether this machine's clock, which shows `unix_time`, could be wrong and `file_time`, the
+    /// later timestamp of one of this server's files, could be the true time. A clock that was briefly ahead
+    /// also leaves such files behind, so they are trusted only shortly after startup, and only until the
+    /// clock is set or probed nodes confirm it.
     pub fn is_plausible_time(&mut self, file_time: Duration, now: Instant, unix_time: Duration) -> bool {
         let is_possible =
             unix_time < EARLIEST_PLAUSIBLE_TIME || file_time.saturating_sub(unix_time) <= MAX_FILE_LEAD;

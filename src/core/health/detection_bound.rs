@@ -71,12 +71,14 @@ impl DetectionBound {
         self.last_reprobe_start().min(self.regular_probes) + self.timeout + self.publication
     }
 
-    /// Returns whether regular probes confirm a failure sooner than re-probes do in the worst case.
+    /// Returns whether, in the worst case, the regularly scheduled probes confirm a node's failure sooner
+    /// than re-probes (extra probes sent after the first sign of failure) do.
     pub fn is_set_by_regular_probes(&self) -> bool {
         self.regular_probes < self.last_reprobe_start()
     }
 
-    /// Returns the maximum time from a node becoming unresponsive to the start of the last re-probe.
+    /// Returns the maximum time from a node becoming unresponsive to the start of the last re-probe (one of
+    /// the extra probes that confirm the failure).
     fn last_reprobe_start(&self) -> Duration {
         self.interval + self.lateness + self.reprobes
     }

@@ -176,7 +176,8 @@ impl FailbackTracker {
         just_failed
     }
 
-    /// Returns to rotation all failed clusters whose key `is_selected` accepts, and returns their keys.
+    /// Performs a manual failback: returns to rotation all failed clusters whose key (configured name)
+    /// `is_selected` accepts, and returns their keys.
     pub(crate) fn clear_failed(
         &mut self,
         is_selected: impl Fn(&str) -> bool,
@@ -193,9 +194,9 @@ impl FailbackTracker {
         changed
     }
 
-    /// Compares the local records of which clusters await a manual failback with those of `peers`. Adopts the
-    /// majority's state after startup, after a peer's newer clear, or after 10 s of disagreement. Returns the
-    /// clusters whose local state changed.
+    /// Reconciles this nameserver's records of which clusters await a manual failback with those of `peers`.
+    /// Adopts the majority's state after startup, when a peer knows of a newer failback, or after 10 s of
+    /// disagreement. Returns the clusters whose local state changed.
     pub(crate) fn sync_with_peers(&mut self, peers: &[&FailbackRecords], now: Instant) -> BTreeSet<Arc<str>> {
         let mut changed = BTreeSet::new();
         for (pool, state) in &mut self.pools {
@@ -274,10 +275,11 @@ impl FailbackTracker {
     }
 }
 
-/// Returns whether most nameservers, given one record from each, consider a cluster with manual failback to
-/// have failed; a tie means no failure. Unsynced records (not compared with a peer's since startup) count
-/// only if all are unsynced. In that case one recorded failure is enough, since the others may have missed
-/// it.
+/// Decides by majority vote, given one record from each nameserver, whether a cluster has failed and must
+/// await a manual failback; a tie means no failure.
+///
+/// Records that have not been compared with a peer's since startup count only if there are no others. In that
+/// case one recorded failure is enough, since the other nameservers may have missed it.
 fn majority_has_failed(records: impl Iterator<Item = FailbackRecord>) -> bool {
     let (mut failed, mut healthy, mut unsynced_failure) = (0, 0, false);
     for record in records {

@@ -104,6 +104,8 @@ pub struct ConnectivityLoss {
 }
 
 impl fmt::Display for ConnectivityLoss {
+    /// Writes a message for operators that this nameserver cannot send probes, with the last error and, if
+    /// only one is affected, the address family.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let family = self.only_family.map(|family| format!(" {}", family.name())).unwrap_or_default();
         write!(f, "this nameserver has no{family} connectivity: probes cannot be sent ({})", self.last_error)
@@ -186,7 +188,8 @@ impl IsolationDetector {
     }
 }
 
-/// Returns whether `fraction` is more than half.
+/// Returns whether `fraction`, a count of probed addresses out of a total, is more than half. Returns `false`
+/// if the total is zero.
 fn is_majority(fraction: TargetFraction) -> bool {
     fraction.total > 0 && fraction.exceeds(0.5)
 }

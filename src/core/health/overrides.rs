@@ -75,9 +75,9 @@ impl RuntimeOverride {
         self.scheduled_start.map_or(self.since, |scheduled_start| scheduled_start.instant)
     }
 
-    /// Returns a sort key that is the same on all nameservers: the override's start on the fleet's clock, as
-    /// Unix time in microseconds, then when and where it was submitted. Returns `None` if it applies only to
-    /// this nameserver.
+    /// Returns a key that orders this operator override identically on all nameservers of the fleet: its
+    /// start on their shared clock, as Unix time in microseconds, then when and where it was submitted.
+    /// Returns `None` if it applies only to this nameserver.
     fn fleet_sort_key(&self) -> Option<(u64, &FleetStamp)> {
         let stamp = self.stamp.as_ref()?;
         Some((
@@ -92,8 +92,8 @@ impl RuntimeOverride {
         self.until.is_some_and(|until| until <= now)
     }
 
-    /// Returns whether the override expires within [`EXPIRY_NOTICE`] and its duration is more than twice
-    /// that.
+    /// Returns whether this operator override expires within [`EXPIRY_NOTICE`] of `now`. Always `false` for a
+    /// short override, whose total duration is at most twice that.
     pub(crate) fn is_expiring_soon(&self, now: Instant) -> bool {
         let Some(until) = self.until else { return false };
         let is_long = until.saturating_duration_since(self.start_time()) > 2 * EXPIRY_NOTICE;
@@ -125,12 +125,12 @@ pub struct OverrideStore {
 }
 
 impl OverrideStore {
-    /// Returns the active overrides, newest last.
+    /// Returns the operator overrides (forced node states) that are in effect, newest last.
     pub fn active_overrides(&self) -> impl DoubleEndedIterator<Item = &Arc<RuntimeOverride>> {
         self.current.iter().filter(|entry| entry.has_started()).map(|entry| &entry.runtime)
     }
 
-    /// Returns the overrides that have not started yet, earliest first.
+    /// Returns the operator overrides (forced node states) that have not started yet, earliest first.
     pub fn scheduled_overrides(&self) -> impl Iterator<Item = &Arc<RuntimeOverride>> {
         self.current.iter().filter(|entry| !entry.has_started()).map(|entry| &entry.runtime)
     }
@@ -141,8 +141,8 @@ impl OverrideStore {
         self.expired.iter()
     }
 
-    /// Applies a change and appends the resulting events to `events`. A new override is dropped if
-    /// [`MAX_OVERRIDES`] are already active or scheduled.
+    /// Sets or clears an operator override (a forced node state), and appends the resulting events to
+    /// `events`. A new override is dropped if [`MAX_OVERRIDES`] are already active or scheduled.
     pub fn apply_change(&mut self, change: OverrideChange, events: &mut Vec<OverrideEvent>) {
         if let OverrideChange::Clear(target, _) = &change {
             self.expired.retain(|expired| expired.target != *target);
@@ -159,7 +159,8 @@ impl OverrideStore {
         }
     }
 
-    /// Inserts an active or scheduled override at its position in the list, and appends an event for it.
+    /// Inserts an active or scheduled operator override into the list, which is sorted by start so that later
+    /// overrides win, and appends an event for it to `events`.
     fn insert_entry(&mut self, entry: OverrideEntry, events: &mut Vec<OverrideEvent>) {
         let runtime = &entry.runtime;
         self.expired.retain(|expired| match entry.has_started() {
@@ -216,8 +217,9 @@ impl OverrideStore {
         self.expired.drain(..excess);
     }
 
-    /// Returns the override that applies to a node: the newest matching runtime override, or else the
-    /// configured one.
+    /// Returns the override (a state forced regardless of health probes) that applies to a node: the newest
+    /// matching one that an operator set at runtime, or else the one in the configuration. Returns `None` if
+    /// there is neither.
     pub fn effective_override(&self, cluster: &Cluster, node: &Node) -> Option<EffectiveOverride> {
         match self.active_overrides().rev().find(|runtime| runtime.target.matches_node(cluster, node)) {
             Some(runtime) => Some(EffectiveOverride {

@@ -72,7 +72,8 @@ pub struct RecentPathStats {
 }
 
 impl PathStats {
-    /// Records a probe result. `timeout` is the check's full timeout.
+    /// Updates the latency and loss statistics of the network path with a health probe's result. A failed
+    /// probe counts as lost only if it ran for `timeout`, the check's full timeout.
     pub(super) fn record_result(&mut self, timed: &TimedProbeResult, timeout: Duration, now_secs: i32) {
         match timed.result {
             ProbeResult::Succeeded(latency) => self.record_success(timed.started, latency, now_secs),
@@ -98,8 +99,8 @@ impl PathStats {
         }
     }
 
-    /// Drops expired samples and returns the current statistics, or `None` if fewer than
-    /// [`MIN_LATENCY_SAMPLES`] latency samples remain.
+    /// Drops expired samples and returns the recent latency and loss of the network path to a probed address.
+    /// Returns `None` if fewer than [`MIN_LATENCY_SAMPLES`] latency samples remain.
     pub(super) fn recent_stats(&mut self, now_secs: i32) -> Option<RecentPathStats> {
         while self
             .latencies
@@ -128,7 +129,8 @@ impl PathStats {
         })
     }
 
-    /// Discards recent latencies and losses. The baseline is kept.
+    /// Discards the network path's recent latency and loss samples. Its long-term normal latency and loss are
+    /// kept.
     pub(super) fn clear_recent(&mut self) {
         self.latencies.clear();
         self.loss_buckets.clear();
@@ -136,7 +138,9 @@ impl PathStats {
         self.baseline.discard_open_bucket();
     }
 
-    /// Records a successful probe, and determines whether an earlier late probe was lost or only slow.
+    /// Records the latency of a successful probe that began at `started`. If an earlier probe was counted as
+    /// lost for being late and this one takes more than half as long, the path is only slow, so that loss is
+    /// retracted.
     fn record_success(&mut self, started: Instant, latency: Duration, now_secs: i32) {
         let ms = latency.as_secs_f32() * 1000.0;
         self.lost_since_success = false;

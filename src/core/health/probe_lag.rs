@@ -22,7 +22,7 @@ pub struct ProbeLag {
 }
 
 impl ProbeLag {
-    /// Creates a tracker with no recorded delay.
+    /// Creates a tracker of how far health probing runs behind schedule, with no recorded delay.
     pub fn new(now: Instant) -> ProbeLag {
         ProbeLag { last_report: now, recent_delays: VecDeque::new() }
     }
@@ -37,7 +37,8 @@ impl ProbeLag {
         self.recent_delays.push_back((now, delay.max(now.saturating_duration_since(sent_at))));
     }
 
-    /// Returns the worst delay of the last 10 s.
+    /// Returns the most that health probing has run behind schedule in the last 10 s. An overdue report from
+    /// the prober also counts as delay.
     pub fn max_recent_delay(&self, now: Instant) -> Duration {
         let recent = self
             .recent_delays

@@ -125,8 +125,8 @@ impl ProbeTimer {
         }
     }
 
-    /// Switches to a check with different intervals or thresholds. Keeps the verdict and the probes in
-    /// flight.
+    /// Switches the probed address `key` to a health check with different intervals or thresholds. Keeps its
+    /// health status and the probes in flight.
     pub(crate) fn update_check(&mut self, key: &TargetKey, check: Arc<HealthCheck>, now: Instant) {
         if check.interval != self.check.interval {
             self.schedule_origin = now + hash_to_offset(hash_target_key(key), check.interval);
@@ -135,13 +135,14 @@ impl ProbeTimer {
         self.check = check;
     }
 
-    /// Returns the target's verdict tracker.
+    /// Returns the tracker that holds the probed address's health status and the counters that determine the
+    /// next one.
     pub(crate) fn tracker(&self) -> &VerdictTracker {
         &self.tracker
     }
 
-    /// Returns the verdict tracker, for changes that do not come from probes: isolation detection or an
-    /// override.
+    /// Returns the tracker of the probed address's health status, for changes that do not come from probes:
+    /// an operator override, or the detection that this server is cut off from the network.
     pub(crate) fn tracker_mut(&mut self) -> &mut VerdictTracker {
         &mut self.tracker
     }
@@ -153,7 +154,8 @@ impl ProbeTimer {
         self.stop_reprobing(budget);
     }
 
-    /// Stops probing: cancels the probes in flight and refunds unused re-probes.
+    /// Stops probing the address: appends a cancellation of each probe in flight to `actions`, and returns
+    /// its unused re-probes (extra probes that confirm a failure) to `budget`.
     pub(crate) fn stop(mut self, budget: &mut ReprobeBudget, actions: &mut Vec<TimerAction>) {
         budget.refund(self.reserved_reprobes);
         let running = self.in_flight.drain(..).chain(self.superseded.drain(..));
@@ -167,7 +169,9 @@ impl ProbeTimer {
         [late, self.next_start_time(), self.budget_retry_at].into_iter().flatten().min()
     }
 
-    /// Reports a late probe and starts the probes that are due at `now`.
+    /// Handles the timers that are due at `now`: treats a probe that is taking unusually long as a suspected
+    /// failure, and appends the probes to start to `actions`. `budget` limits the extra probes that confirm a
+    /// failure.
     pub(crate) fn tick(&mut self, now: Instant, budget: &mut ReprobeBudget, actions: &mut Vec<TimerAction>) {
         if let Some(late) =
             self.in_flight.iter().find(|running| running.late_at.is_some_and(|late| late <= now))
@@ -194,7 +198,8 @@ impl ProbeTimer {
         }
     }
 
-    /// Handles the result of a completed probe. Ignores it if the probe was canceled.
+    /// Updates the address's health status and adaptive timeout with the result of the probe numbered
+    /// `probe`, then starts any probes that are due. Ignores the result if the probe was canceled.
     pub(crate) fn complete_probe(
         &mut self,
         probe: u64,
@@ -233,8 +238,9 @@ impl ProbeTimer {
         self.tick(now, budget, actions);
     }
 
-    /// Passes the result of a regular probe to the target's
-    /// [`PartialFailureTracker`](super::partial_failure::PartialFailureTracker). Ignores re-probes.
+    /// Passes the result of a regularly scheduled probe to the address's
+    /// [`PartialFailureTracker`](super::partial_failure::PartialFailureTracker), which detects intermittent
+    /// failures. Ignores re-probes (extra probes that confirm a failure).
     fn record_if_regular(&mut self, completed: &InFlightProbe, result: &ProbeResult, now: Instant) {
         if completed.is_regular {
             let InFlightProbe { started, timeout, .. } = *completed;
@@ -255,7 +261,8 @@ impl ProbeTimer {
         actions.extend(canceled.map(|older| TimerAction::Cancel { probe: older.probe }));
     }
 
-    /// Starts the regular probe if it is due, and otherwise a re-probe.
+    /// Appends the start of a health probe to `actions`: the regular probe if it is due, and otherwise a
+    /// re-probe (an extra probe that confirms a failure).
     fn start_probe(&mut self, now: Instant, actions: &mut Vec<TimerAction>) {
         let is_regular = self.next_regular <= now;
         if is_regular {
@@ -282,8 +289,9 @@ impl ProbeTimer {
         actions.push(TimerAction::Start { probe: running.probe, timeout });
     }
 
-    /// Applies the result of a probe that started at `started`. Begins re-probing if it makes the target
-    /// suspect.
+    /// Updates the address's health status with the result of a probe that started at `started`. If the
+    /// address was up and the probe failed or is late, reserves re-probes (extra probes that confirm a
+    /// failure) from `budget`.
     fn handle_result(
         &mut self,
         result: ProbeResult,
@@ -351,7 +359,8 @@ impl ProbeTimer {
         }
     }
 
-    /// Stops re-probing a target that is no longer suspect, and refunds its unused re-probes.
+    /// Stops re-probes (extra probes that confirm a failure) once the address is declared up or down, and
+    /// returns the unused ones to `budget`.
     fn stop_reprobing(&mut self, budget: &mut ReprobeBudget) {
         self.disable_late_reports();
         budget.refund(std::mem::take(&mut self.reserved_reprobes));
@@ -372,7 +381,7 @@ impl ProbeTimer {
         }
     }
 
-    /// Returns the latest time at which a suspect verdict is resolved if every probe fails from now on. This
+    /// Returns the latest time at which the address is declared down if every probe fails from now on. This
     /// is the deadline of the last of the `failures_left` failures still needed, counting probes in flight
     /// first and then those yet to start.
     fn decision_deadline(&self, failures_left: u32, now: Instant) -> Instant {
@@ -404,7 +413,8 @@ impl ProbeTimer {
         }
     }
 
-    /// Returns the time between re-probes.
+    /// Returns the time between re-probes, the extra health probes that confirm a suspected failure: 200 ms,
+    /// or the check's regular interval if that is shorter.
     fn reprobe_interval(&self) -> Duration {
         REPROBE_INTERVAL.min(self.check.interval)
     }
@@ -437,7 +447,8 @@ fn hash_to_offset(hash: u64, span: Duration) -> Duration {
     Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
 }
 
-/// Returns a stable hash of a target's key (FNV-1a, mixed as in splitmix64).
+/// Returns a stable hash (FNV-1a, mixed as in splitmix64) of the cluster, node, address and health check that
+/// identify a probe target. Used to spread probes over the check's interval.
 fn hash_target_key(key: &TargetKey) -> u64 {
     let address = key.address.to_string();
     let parts = [&*key.cluster, &*key.node, &address, &*key.check];

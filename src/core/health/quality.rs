@@ -75,7 +75,7 @@ pub struct StoredBaseline {
 }
 
 impl QualityMonitor {
-    /// Creates a monitor without measurements.
+    /// Creates a monitor of network path quality (latency and loss) and node loads, with no measurements yet.
     pub fn new(now: Instant) -> QualityMonitor {
         QualityMonitor { epoch: now, targets: HashMap::new(), pushed_loads: HashMap::new() }
     }
@@ -159,7 +159,8 @@ impl QualityMonitor {
         loads.filter(|load| now.saturating_duration_since(load.reported_at) <= MAX_LOAD_AGE).collect()
     }
 
-    /// Returns all unexpired loads, whether read by probes or pushed by nodes.
+    /// Returns the latest load that each node reported, whether read by health probes or pushed by the node.
+    /// Omits loads older than `MAX_LOAD_AGE`.
     pub fn current_loads(&self, now: Instant) -> Vec<ReportedLoad> {
         let pulled = self
             .targets

@@ -60,7 +60,8 @@ pub struct TargetVote {
 }
 
 impl TargetVote {
-    /// Derives this nameserver's vote from its verdict on a target, and from whether the node is draining.
+    /// Derives the health vote that this nameserver shares with its peers from `tracker`, its own probe state
+    /// for one address. `is_draining` says whether the node has asked for no new clients.
     pub(crate) fn from_tracker(tracker: &VerdictTracker, is_draining: bool) -> TargetVote {
         let status = match (tracker.verdict(), tracker.is_passing()) {
             _ if is_drilled(tracker) || tracker.is_unconfirmed() => VoteStatus::Abstain,
@@ -112,8 +113,9 @@ impl TargetVote {
     }
 }
 
-/// Returns whether a drill is keeping a target down. A drill affects only one nameserver: there the target is
-/// down regardless of what the others see, and that nameserver does not vote on it.
+/// Returns whether a drill (a simulated outage) is keeping a probed address down. A drill affects only one
+/// nameserver: there the address is down regardless of what the others see, and that nameserver does not vote
+/// on it.
 pub(crate) fn is_drilled(tracker: &VerdictTracker) -> bool {
     let raw = tracker.raw_verdict();
     raw.verdict == Verdict::Down && raw.cause.as_ref().is_some_and(|cause| cause.layer == DRILL_LAYER)
@@ -166,8 +168,9 @@ impl ClusterVotes {
     }
 }
 
-/// Returns a fingerprint of a cluster's targets and their order. Votes count only among nameservers that are
-/// configured with the same targets, probed the same way.
+/// Hashes a cluster's probe targets (each an address under one health check) and their order. Nameservers
+/// count each other's health votes only if this fingerprint shows that they probe the same targets the same
+/// way.
 pub fn fingerprint_targets<'t>(targets: impl Iterator<Item = &'t ProbeTarget>) -> u64 {
     let mut hasher = SipHasher13::new();
     for target in targets {
@@ -224,7 +227,7 @@ pub(crate) struct RegionIndexes {
 
 impl Quorum {
     /// Numbers the regions of this nameserver and its peers, so that their health votes can be counted by
-    /// region. Regions in `vantages`, the plan's list of regions that nameservers probe from, keep their
+    /// region. Regions in `vantages`, the configured list of regions that nameservers probe from, keep their
     /// position as their index; the others follow in sorted order.
     pub(crate) fn region_indexes(&self, vantages: &[Arc<str>]) -> RegionIndexes {
         let mut regions: Vec<&Arc<str>> = vantages.iter().collect();
@@ -311,7 +314,8 @@ pub(crate) struct ProbeAssignment {
 }
 
 impl ProbeAssignment {
-    /// Makes this nameserver probe all targets of the checks with these keys.
+    /// Makes this nameserver itself probe all addresses under the named health checks, instead of dividing
+    /// those probes among the nameservers of its region.
     pub(crate) fn with_unshared_checks(self, unshared_checks: Vec<Arc<str>>) -> ProbeAssignment {
         ProbeAssignment { unshared_checks, ..self }
     }

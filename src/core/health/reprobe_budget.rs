@@ -25,7 +25,8 @@ impl ReprobeBudget {
         ReprobeBudget { tokens: MAX_REPROBE_BURST, last_refill: now }
     }
 
-    /// Reserves `count` re-probes, all or none. Returns whether they were granted.
+    /// Takes one token from the rate limiter for each of `count` re-probes (extra health probes that confirm
+    /// a suspected failure), all or none. Returns whether they were granted.
     pub(crate) fn try_reserve(&mut self, count: u32, now: Instant) -> bool {
         self.refill(now);
         let granted = count <= self.tokens;

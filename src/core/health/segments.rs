@@ -31,8 +31,9 @@ pub struct SegmentWindow {
 }
 
 impl SegmentWindow {
-    /// Creates the window for the segments at `paths`, oldest first. The last one precedes the media sequence
-    /// number `next_sequence`.
+    /// Creates a record of the newest segments in an HLS playlist from their `paths`, oldest first. The last
+    /// one precedes the media sequence number `next_sequence`. `target_duration` is the playlist's maximum
+    /// segment duration.
     pub fn new(next_sequence: u64, paths: &[String], target_duration: Duration) -> SegmentWindow {
         let hash_path = |path: &String| {
             let mut hasher = SipHasher13::new();
@@ -84,7 +85,8 @@ struct TrackedPlaylist {
 }
 
 impl SegmentTracker {
-    /// Records the segments that a successful probe of a target found.
+    /// Records the HLS playlist segments that a successful probe of `spec` found, so that the playlists of
+    /// different nodes can be compared.
     pub fn record_window(&mut self, spec: &ProbeSpec, window: SegmentWindow, now: Instant) {
         let CheckKind::Hls(check) = &spec.check.kind else { return };
         let stall_after = window.target_duration * STALL_TARGET_DURATIONS + spec.check.interval;
@@ -103,8 +105,8 @@ impl SegmentTracker {
         }
     }
 
-    /// Discards the playlists that have stalled or are no longer probed, and returns those that are steady
-    /// enough to be compared.
+    /// Discards the HLS playlists that have stalled or are no longer probed, and returns the segments of
+    /// those that are steady enough to be compared between nodes, by probed address.
     ///
     /// A playlist must have been running for twice as long as it takes to stall. After a stream restarts, the
     /// other nodes' copies of the old stream are therefore discarded before the new one is compared. A server

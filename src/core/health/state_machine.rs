@@ -80,7 +80,7 @@ pub struct VerdictTransition {
 }
 
 impl VerdictTracker {
-    /// Creates a tracker for a target that was never probed.
+    /// Creates the health state of an address that was never probed, so its verdict is unknown.
     pub(crate) fn unknown(now: Instant) -> VerdictTracker {
         VerdictTracker::from_verdict(Verdict::Unknown, now, None)
     }
@@ -136,13 +136,15 @@ impl VerdictTracker {
         VerdictTracker { partial_failures: PartialFailureTracker::from_stored(since), ..self }
     }
 
-    /// Sets when the target recovered from down.
+    /// Sets when the probed address went from down to up. `None` means that it has not recovered from a
+    /// failure.
     pub(crate) fn with_recovery_time(self, recovered_at: Option<Instant>) -> VerdictTracker {
         VerdictTracker { recovered_at, ..self }
     }
 
-    /// Marks the verdict as restored after a restart and not yet confirmed, with the end of the last probe
-    /// and the duration of the last successful one.
+    /// Marks the health verdict as restored after a restart and not yet confirmed by a probe.
+    /// `last_result_at` is when the last probe ended, and `last_latency` is the duration of the last
+    /// successful one, if any.
     pub(crate) fn into_unconfirmed(
         self,
         last_result_at: Instant,
@@ -187,12 +189,14 @@ impl VerdictTracker {
         self.partial_failures.is_mostly_failing() && self.is_passing()
     }
 
-    /// Returns whether the target's probes succeed: it is up or suspect, or would be without hold-down.
+    /// Returns whether the address's health probes succeed: it is up or suspect (failing, but not yet
+    /// declared down), or would be if it were not held down for earlier failures.
     pub fn is_passing(&self) -> bool {
         matches!(self.raw.verdict, Verdict::Up | Verdict::Suspect { .. })
     }
 
-    /// Returns when probes last marked the target up or down. Suspect periods that ended in up do not count.
+    /// Returns when health probes last marked the address up or down. Brief failures that ended before it was
+    /// declared down (suspect periods) do not count.
     pub(crate) fn stable_since(&self) -> Instant {
         self.stable_since
     }
@@ -208,7 +212,8 @@ impl VerdictTracker {
         self.is_down_after_up.then_some(self.stable_since)
     }
 
-    /// Returns the number of consecutive flaps, and when their hold-down ends.
+    /// Returns the address's number of consecutive flaps (failures soon after a recovery), and until when
+    /// they keep it down even if its probes succeed, or `None` if they do not.
     pub fn flap_state(&self) -> (u32, Option<Instant>) {
         (self.flaps, self.hold.map(|hold| hold.until))
     }
@@ -229,7 +234,8 @@ impl VerdictTracker {
         self.last_result_at
     }
 
-    /// Returns the timeline of the target's failure. It is meaningful if the target is down.
+    /// Returns when the address last passed a health probe, when it first failed one, and when it was
+    /// declared down. The result is meaningful only if the address is down.
     pub(crate) fn failure_timeline(&self) -> FailureTimeline {
         let detected_at = self.raw.since;
         FailureTimeline {
@@ -239,16 +245,16 @@ impl VerdictTracker {
         }
     }
 
-    /// Sets whether an override keeps the node out of rotation. When the override ends, partial failure
-    /// tracking is reset.
+    /// Sets whether an operator's override keeps the node out of DNS responses. When the override ends, the
+    /// history of intermittent probe failures is discarded.
     pub(crate) fn set_withdrawn(&mut self, is_withdrawn: bool) {
         if std::mem::replace(&mut self.is_withdrawn, is_withdrawn) && !is_withdrawn {
             self.partial_failures = PartialFailureTracker::default();
         }
     }
 
-    /// Adds a regular probe to the [`PartialFailureTracker`], which the next [`VerdictTracker::apply_result`]
-    /// evaluates.
+    /// Adds a scheduled health probe (not an extra one that confirms a failure) to the statistics that detect
+    /// intermittent failures. The next [`VerdictTracker::apply_result`] evaluates them.
     pub fn record_regular_probe(&mut self, probe: RegularProbe<'_>, check: &HealthCheck) {
         self.partial_failures.record_probe(probe, self.last_success_at, check);
     }
@@ -259,8 +265,8 @@ impl VerdictTracker {
         self.partial_failures.discard_recent_failures(now)
     }
 
-    /// Attributes the target's last failure to this server's own network. It does not count as a flap, and
-    /// recovering from it does not trigger a slow start.
+    /// Attributes the address's current failure to this server's own network. It then does not count as
+    /// flapping, and recovering from it does not trigger a slow start (a gradual return of traffic).
     pub(crate) fn mark_local_fault(&mut self) {
         if self.raw.verdict != Verdict::Down || self.is_local_fault {
             return;
@@ -278,7 +284,8 @@ impl VerdictTracker {
         }
     }
 
-    /// Resets a suspect target to up because no probe result decided it. Its failure count is kept.
+    /// Resets a suspect verdict (an unconfirmed failure) to up, because no probe result confirmed or cleared
+    /// it in time. The address's failure count is kept.
     pub(crate) fn expire_suspicion(&mut self) {
         if let Verdict::Suspect { .. } = self.raw.verdict {
             self.raw.verdict = Verdict::Up;
@@ -294,8 +301,9 @@ impl VerdictTracker {
         }
     }
 
-    /// Applies a probe result. Returns the transition if the verdict changed, or if the deadline of a suspect
-    /// verdict moved earlier.
+    /// Updates the address's health verdict from a probe result. Returns the transition if the verdict
+    /// changed, or if the deadline for deciding a suspect verdict (an unconfirmed failure) moved earlier;
+    /// otherwise `None`.
     pub fn apply_result(
         &mut self,
         timed: &TimedProbeResult,
@@ -369,15 +377,16 @@ impl VerdictTracker {
         }
     }
 
-    /// Handles a probe that could not be run. The message is kept as the cause if the target's verdict is
-    /// unknown.
+    /// Handles a health probe that could not be run because of an error on this server. The verdict does not
+    /// change; if it is still unknown, `message` is kept as the cause.
     fn handle_local_error(&mut self, message: &Arc<str>) {
         if self.raw.verdict == Verdict::Unknown {
             self.raw.cause = Some(FailureCause::new(LOCAL_LAYER, Arc::clone(message)));
         }
     }
 
-    /// Marks a target that is up as suspect because a probe is late.
+    /// Marks an address that is up as suspect (possibly failing, but not yet declared down) because the
+    /// response to a health probe is overdue.
     fn handle_late_probe(&mut self, timed: &TimedProbeResult) {
         if self.raw.verdict != Verdict::Up {
             return;
@@ -439,7 +448,8 @@ impl VerdictTracker {
         self.hold = (!hold.is_zero()).then(|| HoldDownPeriod { since: now, until: now + hold });
     }
 
-    /// Sets the verdict to up or down as of `now`, and resets the counters.
+    /// Sets the address's health verdict to up or down as of `now`, and resets the count of consecutive probe
+    /// results that contradict it.
     fn set_verdict(&mut self, verdict: Verdict, now: Instant) {
         let was_local_fault = std::mem::take(&mut self.is_local_fault);
         let has_recovered = verdict == Verdict::Up && self.raw.verdict == Verdict::Down && !was_local_fault;

@@ -107,7 +107,8 @@ pub enum ChangeEffect {
 }
 
 impl HealthTable {
-    /// Builds the table for the targets of a new Plan, carrying over the state in this table.
+    /// Builds the health table for the probe targets (each an address under one health check) of a reloaded
+    /// configuration, carrying over the state in this table.
     ///
     /// A target inherits the state of an old target that was probed the same way
     /// ([`ProbeSpec::has_same_probe`]), even if its node, cluster or check was renamed. If an address is now
@@ -160,15 +161,16 @@ impl HealthTable {
         verdicts
     }
 
-    /// Finds the target with the key of `spec`. Returns `None` if it was removed or is now probed
-    /// differently.
+    /// Finds the ID of the probe target with the same cluster, node, address and health check as `spec`.
+    /// Returns `None` if it was removed or is now probed differently.
     pub(crate) fn find_target(&self, spec: &ProbeSpec) -> Option<TargetId> {
         let id = *self.by_key.get(&spec.key)?;
         self.target(id).spec.is_same_target(spec).then_some(id)
     }
 
-    /// Returns the targets to which a probe result for `spec` applies: the target with its key or, since a
-    /// reload may have renamed that, all targets that are probed the same way.
+    /// Returns the IDs of the probe targets to which a probe result for `spec` applies. That is the one with
+    /// the same cluster, node, address and check or, since a reload may have renamed it, all that are probed
+    /// the same way.
     pub fn matching_targets(&self, spec: &ProbeSpec) -> impl Iterator<Item = TargetId> + use<> {
         let exact = self.find_target(spec);
         let candidates =
@@ -178,12 +180,12 @@ impl HealthTable {
         exact.into_iter().chain(candidates)
     }
 
-    /// Returns the IDs of all targets.
+    /// Returns the IDs of all probe targets (each a node address under one health check).
     pub fn target_ids(&self) -> impl Iterator<Item = TargetId> + use<> {
         (0..u32::try_from(self.entries.len()).expect("the number of probe targets fits in u32")).map(TargetId)
     }
 
-    /// Returns the target with this ID.
+    /// Returns the probe target (a node address under one health check) with this ID.
     pub fn target(&self, id: TargetId) -> &ProbeTarget {
         &self.entry(id).target
     }
@@ -193,7 +195,8 @@ impl HealthTable {
         &self.entry(id).status
     }
 
-    /// Returns this nameserver's own verdict on a target, with its start time and cause.
+    /// Returns this nameserver's own health verdict on a probed address, with its start time and the cause of
+    /// any failure.
     pub fn dated_verdict(&self, id: TargetId) -> DatedVerdict {
         self.entry(id).status.tracker.dated_verdict()
     }
@@ -208,9 +211,9 @@ impl HealthTable {
         &self.entry(id).self_report
     }
 
-    /// Lists the targets to probe, for
+    /// Lists the addresses to probe, each with its current health status, for
     /// [`ProbeScheduler::set_targets`](super::scheduler::ProbeScheduler::set_targets). `is_withdrawn` returns
-    /// whether an operator has taken a target's node out of rotation.
+    /// whether an operator has taken an address's node out of rotation.
     pub fn probe_list_entries<'b>(
         &'b self,
         is_withdrawn: impl Fn(&ProbeTarget) -> bool + 'b,
@@ -298,8 +301,8 @@ impl HealthTable {
         }
     }
 
-    /// Replaces a target's status with a verdict of up or down, for simulations. Pass the result to
-    /// [`HealthTable::undo_simulation`] to undo this.
+    /// Replaces a probed address's health status with a `verdict` of up or down, to simulate a recovery or an
+    /// outage. Returns the previous status, which [`HealthTable::undo_simulation`] restores.
     pub(crate) fn simulate_verdict(
         &mut self,
         target: TargetId,
@@ -446,8 +449,9 @@ impl HealthTable {
         self.entries.iter().filter_map(|entry| entry.status.to_stored(&entry.target.spec, now)).collect()
     }
 
-    /// Restores stored verdicts on targets that are still unknown. An entry must match the target's probed
-    /// address, port and check kind. If several match, the one with the target's key is used.
+    /// Restores health verdicts from the state file for the probe targets whose health is still unknown. A
+    /// stored entry must match the target's probed address, port and check kind. If several match, the one
+    /// with the same cluster, node, address and check name is preferred.
     pub(crate) fn restore_verdicts(&mut self, stored: &[StoredVerdict], now: Instant) {
         let mut by_probe_addr: HashMap<(SocketAddr, &str), Vec<&StoredVerdict>> = HashMap::new();
         for old in stored {
@@ -467,7 +471,8 @@ impl HealthTable {
         }
     }
 
-    /// Returns the entry of a target. `id` must come from this table's plan.
+    /// Returns the stored health state of one probed address under one check. `id` must come from the
+    /// compiled configuration for which this table was built.
     fn entry(&self, id: TargetId) -> &HealthTableEntry {
         &self.entries[id.0 as usize]
     }
@@ -484,7 +489,8 @@ fn composite_recovery_time(min_up: u8, layers: impl Iterator<Item = MemberVerdic
 }
 
 impl HealthTableEntry {
-    /// Returns the verdict that responses use: the fleet's if there is one, otherwise this nameserver's own.
+    /// Returns the health verdict that DNS responses use for this address: the one that the fleet's
+    /// nameservers reached by vote if there is one, otherwise this nameserver's own.
     fn member_verdict(&self) -> MemberVerdict {
         if let Some(fleet) = &self.fleet_verdict {
             return fleet.member;

@@ -85,14 +85,14 @@ fn is_public(ip: IpAddr) -> bool {
 }
 
 impl ProbeSpec {
-    /// Returns whether both have the same key and are probed the same way. Intervals and thresholds may
-    /// differ.
+    /// Returns whether `other` names the same cluster, node, address and health check, and sends the same
+    /// probe. Intervals and thresholds may differ.
     pub(crate) fn is_same_target(&self, other: &ProbeSpec) -> bool {
         self.key == other.key && self.has_same_probe(other)
     }
 
-    /// Returns whether both send the same kind of probe to the same address and port, regardless of their
-    /// keys. If so, a verdict on one applies to the other.
+    /// Returns whether `other` sends the same kind of health probe to the same address and port, regardless
+    /// of cluster, node and check names. If so, a health verdict on one applies to the other.
     pub(crate) fn has_same_probe(&self, other: &ProbeSpec) -> bool {
         self.probe_addr == other.probe_addr
             && self.check.kind == other.check.kind

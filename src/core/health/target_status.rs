@@ -94,7 +94,8 @@ impl TargetVerdict {
         self.tracker.verdict() == Verdict::Unknown && self.tracker.raw_verdict().cause.is_none()
     }
 
-    /// Returns the effective verdict as up (which includes suspect) or down, or `None` if it is unknown.
+    /// Reduces the health verdict that DNS responses use to up or down, or `None` if it is unknown. Suspect
+    /// (an unconfirmed failure) counts as up.
     pub fn up_or_down(&self) -> Option<Verdict> {
         match self.effective {
             Verdict::Up | Verdict::Suspect { .. } => Some(Verdict::Up),

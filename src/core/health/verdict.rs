@@ -57,8 +57,9 @@ impl DatedVerdict {
         self.current_cause().is_some_and(|cause| cause.layer == PARTIAL_LAYER)
     }
 
-    /// Returns the verdict that decides whether the path to the target is measured. A partially failing
-    /// target counts as up: it does respond, and loss on the path may be why it fails.
+    /// Returns the health verdict that decides whether latency and loss to the address are measured. An
+    /// address that fails intermittently counts as up: it does respond, and loss on the path may be why it
+    /// fails.
     pub fn verdict_for_path_stats(&self) -> Verdict {
         if self.is_partially_failing() { Verdict::Up } else { self.verdict }
     }
@@ -182,7 +183,8 @@ impl FailureCause {
         FailureCause { layer, message: REFUSED.into(), is_refused: true }
     }
 
-    /// Restores a failure from the state file, which stores only the layer and the message.
+    /// Restores a probe failure from the state file, which stores only its `layer` (how far the probe got)
+    /// and its error `message`.
     pub(crate) fn from_stored(layer: &'static str, message: &str) -> FailureCause {
         match message {
             REFUSED => FailureCause::refused(layer),
@@ -192,6 +194,7 @@ impl FailureCause {
 }
 
 impl fmt::Display for FailureCause {
+    /// Formats the probe failure as `layer: message`, where the layer says how far the probe got.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: {}", self.layer, self.message)
     }

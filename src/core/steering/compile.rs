@@ -84,7 +84,8 @@ pub struct LongPrefix {
 }
 
 impl PolicyMap {
-    /// Creates a map that sends all clients to `cluster`. `prefix_map` must be [`PrefixMap::new_zeroed`].
+    /// Creates a map that sends all clients to `cluster`. `spread` gives the widest networks whose clients
+    /// share a hash slot, and so get the same nodes. `prefix_map` must be [`PrefixMap::new_zeroed`].
     pub fn single_cluster(cluster: ClusterId, spread: SpreadPrefixLen, prefix_map: &PrefixMap) -> PolicyMap {
         let list = RankedList { clusters: [cluster].into(), costs_ms: [0.0].into(), ..RankedList::default() };
         let (v4, v6, exact) = (prefix_map.clone(), prefix_map.clone(), ExactLists::default());

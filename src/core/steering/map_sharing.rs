@@ -28,14 +28,16 @@ pub struct PolicyMapInput<'a> {
 }
 
 impl PolicyMapInput<'_> {
-    /// Returns whether the policy gives all clients the same answer, because it has only one candidate
-    /// cluster and ECS is off. This is true for a name that always points to one cluster.
+    /// Returns whether the steering policy gives all clients the same answer, because it has only one cluster
+    /// to choose from and EDNS Client Subnet is off. This is true for a name that always points to one
+    /// cluster.
     pub(crate) fn is_single_cluster(&self) -> bool {
         self.candidates.len() == 1 && !self.policy.ecs
     }
 
-    /// Hashes everything that `compile_policy` reads except cluster names, so policies that can share a map
-    /// have equal fingerprints. `geo_fingerprint` identifies the location table.
+    /// Hashes everything that `compile_policy` reads except cluster names, so that steering policies that can
+    /// share one compiled client-to-cluster map have equal fingerprints. `geo_fingerprint` identifies the
+    /// GeoIP location table.
     pub(crate) fn fingerprint(&self, geo_fingerprint: u64) -> u128 {
         let hasher = &mut SipHasher13::new();
         let hash_point = |hash_point: &GeoPoint, hasher: &mut SipHasher13| {
@@ -98,8 +100,9 @@ impl PolicyMapInput<'_> {
         )
     }
 
-    /// Converts a map that equivalent policies share (see [`to_shareable`]) into this policy's own map:
-    /// substitutes its cluster IDs and applies its percentage traffic splits.
+    /// Converts a client-to-cluster map that equivalent policies share (see [`to_shareable`]) into this
+    /// policy's own map: replaces the generic cluster indexes with its cluster IDs and applies its percentage
+    /// traffic splits.
     pub(crate) fn instantiate(&self, shareable: &PolicyMap) -> PolicyMap {
         let cluster_id =
             |position: ClusterId| self.candidates.get(usize::from(position.0)).copied().unwrap_or(position);

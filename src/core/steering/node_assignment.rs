@@ -81,8 +81,9 @@ impl NodeAssignment {
         NodeAssignment::from_members(members, fingerprint)
     }
 
-    /// Like [`NodeAssignment::new`], orders a cluster's addresses for each share of the clients, but reuses
-    /// the result in `cache` for the same nodes, addresses and weights, if there is one.
+    /// Computes an order of preference over a cluster's addresses for each of the 64 hash slots that clients
+    /// are divided into, like [`NodeAssignment::new`]. Reuses the result in `cache` for the same nodes,
+    /// addresses and weights, if there is one.
     pub(crate) fn new_cached(
         cluster: &Cluster,
         family: IpFamily,
@@ -166,8 +167,8 @@ impl NodeAssignment {
     }
 }
 
-/// Collects up to [`FAMILY_ADDRESSES_MAX`] of a cluster's addresses in one family, each with its node's name
-/// and weight. Their quotas of the clients are left at 0.
+/// Collects up to [`FAMILY_ADDRESSES_MAX`] of a cluster's addresses in one IP family, each with its node's
+/// name and weight. Each address's quota (the number of client hash slots that prefer it) is left at 0.
 fn collect_members(cluster: &Cluster, family: IpFamily) -> Vec<PoolMember<'_>> {
     let all = cluster.members(family).take(FAMILY_ADDRESSES_MAX);
     all.map(|(node, address)| PoolMember {

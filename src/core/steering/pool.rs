@@ -76,15 +76,15 @@ pub(crate) struct PoolState {
 }
 
 impl PoolState {
-    /// Stops this cluster's addresses from accepting any share of the clients, so that they are chosen only
+    /// Marks this cluster as accepting none of the client hash slots, so that its addresses are served only
     /// if no other cluster is up.
     pub(crate) fn close(&mut self) {
         (self.availability.open_slots, self.accepting) = (0, 0);
     }
 
-    /// Returns whether clients that got the addresses in the mask `answer` may have to move when the pool
-    /// changes to the state `next`: one of the addresses is no longer served, or the pool loses clients to
-    /// other clusters.
+    /// Returns whether clients that got the addresses in `answer` (bit n is address n) may have to move when
+    /// the cluster's availability changes from `self` to `next`: one of the addresses is no longer served, or
+    /// the cluster loses clients to other clusters.
     fn is_answer_invalidated_by(&self, next: &PoolState, answer: u128) -> bool {
         answer & !next.answering != 0
             || next.availability.status > self.availability.status
@@ -106,14 +106,15 @@ impl PoolHealth {
         }
     }
 
-    /// Computes how usable the cluster is, and which of its addresses may be served, for a service that uses
-    /// all addresses in this pool.
+    /// Computes a cluster's status (such as up, drained or down) and which of its addresses may be served,
+    /// for a service that uses all of the cluster's addresses in this IP family.
     pub(crate) fn state_for_all_members(&self) -> PoolState {
         self.compute_state(&self.overrides, u128::MAX, self.min_nodes.into())
     }
 
-    /// Computes how usable the cluster is for a service that uses only the `selected` addresses (bit n is
-    /// address n). If these are on fewer than `min_nodes` nodes, all of them are required.
+    /// Computes a cluster's status (such as up, drained or down) and which of its addresses may be served,
+    /// for a service that uses only the `selected` addresses (bit n is address n). If these are on fewer
+    /// nodes than the cluster's `min_nodes` setting, all of those nodes must be up.
     pub(crate) fn state_for_members(&self, selected: u128) -> PoolState {
         let mut state = self.compute_state(&self.overrides, selected, self.required_nodes(selected));
         if state.is_mostly_failing {
@@ -122,13 +123,16 @@ impl PoolHealth {
         state
     }
 
-    /// Returns how many nodes must be up for a service that uses only the `selected` addresses.
+    /// Returns how many of a cluster's nodes must be up for a service that uses only the `selected` addresses
+    /// (bit n is address n): the `min_nodes` setting, capped at the number of nodes that have those
+    /// addresses.
     fn required_nodes(&self, selected: u128) -> usize {
         self.count_nodes(selected).min(self.min_nodes.into())
     }
 
-    /// Computes how usable the `selected` addresses (bit n is address n) are as a whole under `overrides`,
-    /// and which of them may be served. At least `min_nodes` of their nodes must be up.
+    /// Computes a cluster's status (such as up, drained or down) and which addresses may be served, from the
+    /// health check results and the operator `overrides`. Only the `selected` addresses (bit n is address n)
+    /// count, and at least `min_nodes` of their nodes must be up for the cluster to be up.
     fn compute_state(&self, overrides: &OverrideMasks, selected: u128, min_nodes: usize) -> PoolState {
         let (results, forced) = (&self.check_results, overrides.forced_up);
         let admitted = overrides.eligible_members() & selected;
@@ -179,33 +183,38 @@ impl PoolHealth {
         self.filter_by_slow_start(state.answering, slot)
     }
 
-    /// Returns the number of slots (64 equal shares of the clients) in which the address with index `member`
-    /// gets new clients.
+    /// Returns in how many of the 64 client hash slots the cluster's address with index `member` gets new
+    /// clients: none if `state` says that it accepts no new clients, some during slow start, and otherwise
+    /// all.
     pub(crate) fn slot_count(&self, state: &PoolState, member: usize) -> u8 {
         let bit = state.accepting & (1 << member);
         let slow_start = self.slow_starts.iter().find(|(member_bit, _)| *member_bit == bit);
         if bit == 0 { 0 } else { slow_start.map_or(SLOTS, |(_, slots)| *slots) }
     }
 
-    /// Returns the limit on the TTL of the addresses in the mask `answer`, for a service that uses all
-    /// addresses in this pool.
+    /// Returns the TTL limit for an answer whose addresses may soon leave rotation because of a pending
+    /// health check decision or an override change, or `None` if there is no limit. Bit n of `answer` is the
+    /// cluster's nth address, and the service must use all of the cluster's addresses in this IP family.
     pub(crate) fn ttl_cap_for_all_members(&self, answer: u128) -> Option<TtlCap> {
         self.compute_ttl_cap(answer, |overrides| {
             self.compute_state(overrides, u128::MAX, self.min_nodes.into())
         })
     }
 
-    /// Returns the limit on the TTL of the addresses in the mask `answer`, for a service that uses only the
-    /// `selected` addresses.
+    /// Returns the TTL limit for an answer whose addresses may soon leave rotation because of a pending
+    /// health check decision or an override change, or `None` if there is no limit. `answer` holds the
+    /// answer's addresses and `selected` those that the service uses; bit n is the cluster's nth address.
     pub(crate) fn ttl_cap_for_members(&self, selected: u128, answer: u128) -> Option<TtlCap> {
         self.compute_ttl_cap(answer, |overrides| {
             self.compute_state(overrides, selected, self.required_nodes(selected))
         })
     }
 
-    /// Caps the TTL of the addresses in the mask `answer` at the time when a suspect one is due to be
-    /// declared up or down, or when an override invalidates the answer. `state_under` returns the pool's
-    /// state for the service under the given overrides.
+    /// Limits an answer's TTL so that it expires when a suspect address in it is due to be declared up or
+    /// down, or when a change of operator overrides invalidates it. Returns `None` if neither is pending.
+    ///
+    /// Bit n of `answer` is the cluster's nth address. `state_under` computes the cluster's availability for
+    /// the service under the given overrides.
     fn compute_ttl_cap(
         &self,
         answer: u128,
@@ -225,8 +234,9 @@ impl PoolHealth {
         deadlines.min_by_key(|deadline| deadline.instant).map(TtlCap::from_deadline)
     }
 
-    /// Returns the mask of addresses that are not fully in service: not up, draining, excluded by an
-    /// override, or in slow start. A service that uses none of them is up for all clients.
+    /// Returns the mask (bit n is address n) of the cluster's addresses that are not fully in service: not
+    /// up, draining, excluded by an override, or in slow start. All bits are set if the cluster failed and
+    /// requires manual failback. A service that uses none of these addresses is up for all clients.
     pub(crate) fn impaired_members(&self) -> u128 {
         let slow = self.slow_starts.iter().fold(0, |all, (bit, _)| all | bit);
         let serving =
@@ -234,7 +244,8 @@ impl PoolHealth {
         if self.failed_at.is_some() { u128::MAX } else { !serving }
     }
 
-    /// Counts the nodes that have an address in `mask`, in which bit n is the pool's nth address.
+    /// Counts the distinct nodes that have an address in `mask`, in which bit n is the cluster's nth address
+    /// in this IP family.
     pub(crate) fn count_nodes(&self, mask: u128) -> usize {
         let mut last = None;
         let nodes = member_indices(mask).map_while(|member| self.nodes.get(usize::from(member)));
@@ -251,8 +262,9 @@ impl PoolHealth {
         }
     }
 
-    /// Returns the mask of slots (64 equal shares of the clients) that the pool accepts while nodes are in
-    /// slow start: those that at least `min_nodes` nodes with an address in `up` have regained or never lost.
+    /// Returns a mask of the 64 client hash slots that the cluster accepts while recovered nodes ramp up in
+    /// slow start. A slot is accepted if at least `min_nodes` nodes with an address in the mask `up` have
+    /// regained it or never lost it.
     fn open_slots(&self, up: u128, min_nodes: usize) -> u64 {
         let slow = || self.slow_starts.iter().filter(|(bit, _)| up & bit != 0);
         if slow().next().is_none() {

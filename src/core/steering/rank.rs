@@ -112,6 +112,7 @@ pub(super) mod tests {
         test_inventory().find_id(key).unwrap()
     }
 
+    /// Builds a test client's location from an ISO country code, a continent and coordinates in degrees.
     pub(in crate::steering) fn location_at(
         country: &str,
         continent: Continent,
@@ -126,10 +127,12 @@ pub(super) mod tests {
         }
     }
 
+    /// Returns the location of a test client in Kuala Lumpur.
     fn kuala_lumpur() -> GeoLocation {
         location_at("MY", Continent::Asia, 3.139, 101.687)
     }
 
+    /// Returns the location of a test client in Rio de Janeiro.
     fn rio() -> GeoLocation {
         location_at("BR", Continent::SouthAmerica, -22.91, -43.17)
     }

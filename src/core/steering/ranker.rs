@@ -116,8 +116,8 @@ pub(super) struct ClientClass {
 }
 
 impl ClientClass {
-    /// Returns why the cluster at position `rank` of these clients' preference list is there: a rule, its
-    /// cost, its distance to the best cluster, or configuration order.
+    /// Returns why the cluster at position `rank` of these clients' cluster preference list is there: a
+    /// policy rule, its RTT, its distance to the best cluster, or configuration order.
     pub(super) fn rank_reason(&self, rank: usize) -> RankReason {
         match self.tail {
             _ if rank < self.listed_count => RankReason::Rule,
@@ -181,6 +181,8 @@ impl ClientCosts {
 }
 
 impl Default for ClientCosts {
+    /// Creates empty buffers for a client's distance and RTT to each cluster, with the client marked as
+    /// having no known location.
     fn default() -> ClientCosts {
         let (distance_km, cost_ms, head_ms) = (Vec::new(), Vec::new(), Vec::new());
         let (rows, cheapest) = (Vec::new(), Vec::new());
@@ -387,8 +389,8 @@ impl<'a> ClusterRanker<'a> {
         }
     }
 
-    /// Stores in `client_costs` the order of the clusters by the client's RTT to them, unless already done.
-    /// Sorting once pays off when several sets of clients are ranked with the same RTTs.
+    /// Sorts the clusters by a client's RTT to them and caches the order in `client_costs`, unless it is
+    /// already cached. This pays off when several preference lists are built from the same RTTs.
     pub(super) fn sort_by_cost(&self, client_costs: &mut ClientCosts) {
         if client_costs.sorted_by_cost.is_empty() {
             let mut cheapest: Vec<usize> = (0..client_costs.cost_ms.len()).collect();
@@ -397,10 +399,13 @@ impl<'a> ClusterRanker<'a> {
         }
     }
 
-    /// Appends the clusters that the rule lists to `head`, the start of a client's preference list. In the
-    /// rule's first group of interchangeable clusters, the cheapest come first, as many as `granularity`
-    /// distinguishes. The rest of that group and all later groups are sorted by distance to the cheapest
-    /// cluster, so that groups create no more distinct lists than distance does.
+    /// Appends the clusters that the policy rule with index `rule`, if any, lists to `head`, the start of a
+    /// client's cluster preference list.
+    ///
+    /// A rule can list groups of interchangeable clusters. In the first such group, the
+    /// `granularity.head_len` clusters with the lowest RTT come first. The rest of that group and all later
+    /// groups are sorted by distance to the lowest-RTT cluster, so that groups create no more distinct lists
+    /// than distance does.
     fn extend_by_rule(
         &self,
         head: &mut Vec<usize>,
@@ -429,8 +434,9 @@ impl<'a> ClusterRanker<'a> {
         }
     }
 
-    /// Extends `head`, the start of a client's preference list, to `len` entries with the cheapest clusters
-    /// that it lacks, taken from `group` or else from all candidates.
+    /// Extends `head`, the start of a client's cluster preference list, to `len` entries by appending the
+    /// lowest-RTT clusters that it lacks. They are taken from `group` if given, or else from all clusters
+    /// being ranked.
     fn extend_by_cost(
         &self,
         head: &mut Vec<usize>,
@@ -470,8 +476,9 @@ impl<'a> ClusterRanker<'a> {
         }
     }
 
-    /// Returns the complete cluster preference order for a class of clients, as indices among the candidates:
-    /// the class's leading clusters, then any others that it may use.
+    /// Returns the complete cluster preference order for `class`, a set of clients that have the same best
+    /// clusters: those clusters, then any others that the clients may use. Each entry is an index among the
+    /// clusters being ranked.
     pub(super) fn candidate_order(&self, class: &ClientClass) -> Vec<usize> {
         let all: &mut dyn Iterator<Item = usize> = match class.tail {
             TailOrder::NearestTo(best) => &mut self.neighbors[best].iter().copied(),
@@ -485,12 +492,13 @@ impl<'a> ClusterRanker<'a> {
         class.head.iter().copied().chain(all.filter(|&position| is_in_tail[position])).collect()
     }
 
-    /// Fills `costs` with a client's cost for each cluster in `order`, adjusted so that costs never decrease.
-    /// `order` is the whole preference list of `class`, or its head (the leading clusters that define the
-    /// class).
+    /// Fills `costs` with a client's RTT to each cluster in `order`, adjusted so that the values never
+    /// decrease along the list. `order` is the cluster preference list that the clients in `class` share, or
+    /// only its head (the leading clusters that they all have in common).
     ///
-    /// A cluster that a rule lists costs no more than those after it, since the rule prefers it. A cluster
-    /// after the head costs at least as much as those before it.
+    /// The RTT of a cluster that a policy rule lists is lowered to at most that of the clusters after it,
+    /// since the rule prefers it. The RTT of a cluster after the head is raised to at least that of the
+    /// clusters before it.
     pub(super) fn fill_ordered_costs(
         &self,
         class: &ClientClass,

@@ -78,7 +78,8 @@ impl PathPenalty {
         }
     }
 
-    /// Discards pending changes and keeps the current penalty. Call while the path cannot be measured.
+    /// Keeps the current ranking penalty for a degraded network path to a cluster, and discards any increase
+    /// or decrease that is still waiting to take effect. Call while the path cannot be measured.
     pub(crate) fn reset_pending(&mut self) {
         (self.pending_increase, self.pending_decrease) = (None, None);
     }
@@ -102,8 +103,9 @@ impl PathPenalty {
     }
 }
 
-/// Returns the ranking penalty, in whole ms, for a path whose latency is `rise_ms` above its usual level,
-/// before [`PathPenalty::update`] damps it. `quality` gives the rise to tolerate and the weight of the rest.
+/// Returns how many whole ms to add to a cluster's RTT in ranking when the latency of the network path to it
+/// is `rise_ms` above its usual level, before [`PathPenalty::update`] damps the change. `quality` gives the
+/// rise to tolerate and the multiplier for the excess.
 pub(crate) fn undamped_penalty_ms(rise_ms: f32, quality: QualityWeight) -> f32 {
     let excess = (rise_ms - quality.tolerate_ms).max(0.0);
     (excess * quality.weight).min(PENALTY_MAX_MS).round()
@@ -153,16 +155,18 @@ impl RankAdjustments {
     }
 
     /// Returns the ms added to a cluster's RTT in ranking because the network path to it is degraded. `group`
-    /// is the index of a service group (services that are steered alike). `vantage` is the region nearest to
-    /// the clients from which the fleet measures paths, if they have one.
+    /// is the index of a service group (services that are steered alike). `vantage` is the index of the probe
+    /// region (where nameservers measure paths from) nearest to the clients; `None` selects the penalties
+    /// that are not specific to a region.
     pub fn penalty_for(&self, vantage: Option<u8>, group: u16, cluster: ClusterId) -> f32 {
         let group_penalties = self.penalties_for(vantage).get(usize::from(group));
         group_penalties.and_then(|penalties| penalties.get(usize::from(cluster.0))).copied().unwrap_or(0.0)
     }
 
     /// Returns the ms added to each cluster's RTT in ranking because of degraded network paths, indexed by
-    /// service group (services that are steered alike) and cluster. `vantage` is the region nearest to the
-    /// clients from which the fleet measures paths; `None` selects the general penalties.
+    /// service group (services that are steered alike) and cluster. `vantage` is the index of the probe
+    /// region (where nameservers measure paths from) nearest to the clients; `None` selects the penalties
+    /// that are not specific to a region.
     pub(crate) fn penalties_for(&self, vantage: Option<u8>) -> &[Vec<f32>] {
         vantage
             .and_then(|vantage| self.vantage_penalties.get(usize::from(vantage)))

@@ -122,7 +122,8 @@ impl RttIndex {
 }
 
 impl MeasuredPoints {
-    /// Groups RTT rows by point, sorted by latitude and then longitude.
+    /// Groups rows of the RTT table by the coordinates at which they were measured, sorted by latitude and
+    /// then longitude.
     fn new(mut rows: Vec<(GeoPoint, RttRowRef)>) -> MeasuredPoints {
         rows.sort_by(|(a, _), (b, _)| a.lat().total_cmp(&b.lat()).then(a.lon().total_cmp(&b.lon())));
         let by_point = rows.chunk_by(|a, b| a.0 == b.0);

@@ -68,6 +68,8 @@ pub struct SpreadPrefixLen {
 }
 
 impl Default for SpreadPrefixLen {
+    /// Returns /16 for IPv4 and /40 for IPv6 as the widest networks whose clients all hash to the same slot,
+    /// and so get the same nodes.
     fn default() -> SpreadPrefixLen {
         SpreadPrefixLen { ipv4: 16, ipv6: 40 }
     }
@@ -189,7 +191,8 @@ pub struct RttRow {
 
 #[cfg(test)]
 impl RttRow {
-    /// Creates a row without the optional columns.
+    /// Creates a test row of an RTT table: the clients in `source` have an RTT of `ms` to `cluster`. The
+    /// optional columns (network count and country filter) are unset.
     pub(crate) fn new(source: RttSource, cluster: ClusterId, ms: f64) -> RttRow {
         RttRow { source, cluster, ms, networks: 0, country_filter: None }
     }

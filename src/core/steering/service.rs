@@ -57,9 +57,9 @@ pub fn has_external_target(clusters: &[ClusterId], all_down: AllDownAction, inve
 /// The label below a zone's apex under which steerdns generates names.
 pub const GENERATED_LABEL: &str = "steerdns";
 
-/// Returns the generated name that a service's CNAME points to for one of its own clusters, such as
-/// `fra.play.steerdns.<zone>`. For a wildcard service, `any` replaces the `*`. Returns `None` if the name
-/// would be too long.
+/// Returns the generated name that the CNAME of the service `owner` in the zone `origin` points to when it
+/// selects one of its own clusters, such as `fra.play.steerdns.<zone>` for service `play` and cluster `fra`.
+/// For a wildcard service, `any` replaces the `*`. Returns `None` if the name would be too long.
 pub fn generate_cluster_name(owner: &Name, origin: &Name, cluster: &str) -> Option<Name> {
     let relative_labels = owner.label_count() - origin.label_count();
     let mut labels: Vec<&[u8]> = owner.labels().take(relative_labels).collect();

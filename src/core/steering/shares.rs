@@ -96,7 +96,8 @@ impl PolicyMap {
         self
     }
 
-    /// Returns the map as it was before percentage traffic splits were applied to it.
+    /// Returns a copy of this client-to-cluster map with its percentage traffic splits undone, so that all
+    /// clients get their original cluster preference lists.
     pub(super) fn without_share_split(&self) -> PolicyMap {
         let mut map = self.clone();
         if let Some(split) = map.split.take() {

@@ -73,8 +73,9 @@ impl UnusedRules {
         }
     }
 
-    /// Serializes the policy rules that apply to no client: the index and reason of each rule whose reason
-    /// was determined, then the number of the others.
+    /// Serializes the list of policy rules that apply to no client, for `decode`. Writes each rule's index
+    /// and the reason why it is unused, then the number of further unused rules for which no reason was
+    /// determined.
     pub(super) fn encode(&self, out: &mut BinaryWriter) {
         out.write_u32(self.explained.len() as u32);
         for &(rule, reason) in &self.explained {
@@ -91,7 +92,8 @@ impl UnusedRules {
         out.write_u32(self.unexplained_count);
     }
 
-    /// Reads the data written by `encode`. Returns `None` if the input is truncated.
+    /// Deserializes the list of policy rules that apply to no client, as written by `encode`. Returns `None`
+    /// if the input is truncated.
     pub(super) fn decode(reader: &mut BinaryReader<'_>) -> Option<UnusedRules> {
         let count = reader.read_u32()?;
         let mut decode_entry = || {

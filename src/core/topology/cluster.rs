@@ -168,7 +168,7 @@ pub struct NodeAddress {
 }
 
 impl NodeAddress {
-    /// Creates an address that every check probes directly, on the check's own port.
+    /// Creates a node address that every health check probes at `ip` itself, on the check's own port.
     pub fn new(ip: IpAddr) -> NodeAddress {
         NodeAddress {
             ip,
@@ -245,8 +245,8 @@ pub struct OverrideMasks {
 }
 
 impl OverrideMasks {
-    /// Records the operator override, if any, of the cluster's next address. Supports up to
-    /// [`FAMILY_ADDRESSES_MAX`] addresses.
+    /// Appends the cluster's next address to these per-address bit masks, with the override (drain, down or
+    /// up) that an operator set on it, if any. Supports up to [`FAMILY_ADDRESSES_MAX`] addresses.
     pub fn push(&mut self, kind: Option<OverrideKind>) {
         let bit = 1 << self.member_count;
         self.member_count += 1;
@@ -277,13 +277,15 @@ impl Node {
     }
 }
 
-/// Derives a placeholder address for a node that is reached by hostname. It identifies the node's probe
-/// targets and never appears in a response. It is in 0.0.0.0/8, which has no hosts.
+/// Hashes the hostname `target` to a stand-in IP address for a node that is reached by name. The address only
+/// identifies the node in health checks and never appears in a response. It is in 0.0.0.0/8, which has no
+/// hosts.
 pub fn placeholder_address(target: &Name) -> IpAddr {
     IpAddr::V4(Ipv4Addr::from((stable_digest([target.as_wire()]) >> 40) as u32))
 }
 
-/// Formats an address for display. A placeholder address is shown as `by name`.
+/// Formats a node's IP address for display. Returns `by name` for an address in 0.0.0.0/8, which stands in
+/// for a node that is reached by hostname.
 pub fn format_address(ip: IpAddr) -> String {
     match ip {
         IpAddr::V4(v4) if v4.octets()[0] == 0 => "by name".into(),
@@ -336,7 +338,8 @@ impl Cluster {
         self.members(family).next().is_some()
     }
 
-    /// Iterates over the cluster's pool members for `family`: each address with its node, in file order.
+    /// Iterates over the cluster's addresses in `family`, each with the node that has it, in configuration
+    /// order.
     pub fn members(&self, family: IpFamily) -> impl Iterator<Item = (&Node, &NodeAddress)> {
         let nodes = self.nodes.iter();
         let all = nodes.flat_map(|node| node.addresses.iter().map(move |address| (node, address)));

@@ -26,6 +26,8 @@ pub(crate) enum AdminPeer {
 impl FromRequestParts<SharedBackend> for AdminPeer {
     type Rejection = ApiError;
 
+    /// Extracts the remote end of the request's connection: a control socket user or an HTTP client. Fails
+    /// with status 500 if the listener did not record it.
     async fn from_request_parts(parts: &mut Parts, _: &SharedBackend) -> Result<AdminPeer, ApiError> {
         let peer = parts.extensions.get::<ConnectInfo<AdminPeer>>();
         let unknown = || {
@@ -47,18 +49,23 @@ pub(crate) struct StreamingFlag(Arc<AtomicBool>);
 pub(crate) struct StreamingGuard(StreamingFlag);
 
 impl StreamingFlag {
-    /// Sets the flag until the returned guard is dropped.
+    /// Marks the admin connection as streaming events, which exempts it from the connection lifetime limit,
+    /// until the returned guard is dropped.
     pub(crate) fn set(&self) -> StreamingGuard {
         self.0.store(true, Ordering::Relaxed);
         StreamingGuard(self.clone())
     }
 
+    /// Returns whether the admin connection is streaming events, which exempts it from the connection
+    /// lifetime limit.
     pub(super) fn is_set(&self) -> bool {
         self.0.load(Ordering::Relaxed)
     }
 }
 
 impl Drop for StreamingGuard {
+    /// Marks the admin connection as no longer streaming events, so that the connection lifetime limit
+    /// applies again.
     fn drop(&mut self) {
         self.0.0.store(false, Ordering::Relaxed);
     }
@@ -102,8 +109,9 @@ impl FromRequestParts<SharedBackend> for OperatorAccess {
 }
 
 impl OperatorAccess {
-    /// Returns the operator's identity and origin, given the `name` that the request claims. The token's name
-    /// is always included, so that an operator cannot impersonate another.
+    /// Returns the audit log identity of the operator who sent a request: the `name` that the request claims,
+    /// and the IP address or Unix user ID that it came from. The access token's name is always included, so
+    /// that an operator cannot impersonate another.
     pub(crate) fn actor(&self, name: Option<&str>) -> AuditActor {
         let name = name.map(str::trim).filter(|name| !name.is_empty());
         let from = match &self.peer {

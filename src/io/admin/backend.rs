@@ -100,7 +100,8 @@ pub struct AuditContext {
 }
 
 impl AuditContext {
-    /// Returns the context of a change that the server makes by itself. `origin` names the trigger.
+    /// Returns the audit log context for a change that the server makes by itself, without an operator's
+    /// request. `origin` names what triggered the change.
     pub fn system(origin: &str) -> AuditContext {
         AuditContext { actor: AuditActor::system(origin), params: Value::Null }
     }
@@ -123,7 +124,8 @@ pub struct AuditActor {
 }
 
 impl AuditActor {
-    /// Returns the actor for a change that the server makes by itself. `origin` names the trigger.
+    /// Returns the audit log identity, `steerdns`, for a change that the server makes by itself. `origin`
+    /// names what triggered the change.
     pub fn system(origin: &str) -> AuditActor {
         AuditActor { name: "steerdns".into(), origin: origin.into(), token_name: None }
     }

@@ -60,6 +60,8 @@ impl Listener for LimitedListener {
     type Io = LimitedStream;
     type Addr = SocketAddr;
 
+    /// Accepts a TCP connection and starts its lifetime timer. At the connection limit, closes the oldest
+    /// connection that is not streaming events and waits until there is room.
     async fn accept(&mut self) -> (LimitedStream, SocketAddr) {
         let (stream, peer) = Listener::accept(&mut self.listener).await;
         self.evict_oldest_if_full();
@@ -103,8 +105,8 @@ pub(super) struct LimitedStream {
 }
 
 impl LimitedStream {
-    /// Returns whether the connection has expired or been evicted, and registers the waker otherwise. Extends
-    /// the deadline while the connection is streaming events.
+    /// Returns whether the admin connection has exceeded its lifetime or was evicted to make room for a new
+    /// one, and registers the waker otherwise. Extends the deadline while the connection is streaming events.
     fn should_close(&mut self, cx: &mut Context) -> bool {
         if let Some(eviction) = &mut self.eviction
             && let Poll::Ready(signal) = Pin::new(eviction).poll(cx)
@@ -127,12 +129,16 @@ impl LimitedStream {
 }
 
 impl Connected<IncomingStream<'_, LimitedListener>> for AdminPeer {
+    /// Identifies an HTTP client of the admin API by its address, and attaches the flag that says whether its
+    /// connection is streaming events.
     fn connect_info(stream: IncomingStream<'_, LimitedListener>) -> AdminPeer {
         AdminPeer::Http(*stream.remote_addr(), stream.io().streaming.clone())
     }
 }
 
 impl AsyncRead for LimitedStream {
+    /// Reads from the connection, or reports end of file once it has exceeded its lifetime or was evicted to
+    /// make room for a new one.
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context, buf: &mut ReadBuf) -> Poll<io::Result<()>> {
         if self.should_close(cx) {
             return Poll::Ready(Ok(()));
@@ -142,6 +148,8 @@ impl AsyncRead for LimitedStream {
 }
 
 impl AsyncWrite for LimitedStream {
+    /// Writes to the connection, or fails with `TimedOut` once it has exceeded its lifetime or was evicted to
+    /// make room for a new one.
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context, buf: &[u8]) -> Poll<io::Result<usize>> {
         if self.should_close(cx) {
             return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
@@ -149,10 +157,12 @@ impl AsyncWrite for LimitedStream {
         Pin::new(&mut self.stream).poll_write(cx, buf)
     }
 
+    /// Flushes the underlying stream.
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context) -> Poll<io::Result<()>> {
         Pin::new(&mut self.stream).poll_flush(cx)
     }
 
+    /// Shuts down the write side of the underlying stream.
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context) -> Poll<io::Result<()>> {
         Pin::new(&mut self.stream).poll_shutdown(cx)
     }

@@ -112,6 +112,7 @@ pub async fn serve(
 }
 
 impl Connected<IncomingStream<'_, UnixListener>> for AdminPeer {
+    /// Identifies a client of the control socket by its Unix user ID, if the system reports one.
     fn connect_info(stream: IncomingStream<'_, UnixListener>) -> AdminPeer {
         AdminPeer::ControlSocket(stream.io().peer_cred().ok().map(|credentials| credentials.uid()))
     }
@@ -127,6 +128,7 @@ pub enum CallError {
 }
 
 impl From<io::Error> for CallError {
+    /// Wraps an I/O error from a request over the control socket.
     fn from(error: io::Error) -> CallError {
         CallError::Io(error)
     }

@@ -206,6 +206,7 @@ impl EventLog {
         self.head.send_modify(|head| head.is_closed = true);
     }
 
+    /// Locks the ring buffer of recent events, ignoring poisoning.
     fn lock_ring(&self) -> std::sync::MutexGuard<'_, EventRing> {
         lock_ignore_poison(&self.ring)
     }

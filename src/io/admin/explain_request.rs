@@ -70,12 +70,13 @@ impl ExplainRequest {
         query.finish()
     }
 
-    /// Explains the answer to this query. `locate` returns the location data for an address, or why the
-    /// location sources are unusable. `paths` holds the measured paths to the clusters, in cluster order, and
-    /// is empty if there are none.
+    /// Explains which DNS answer the query in this request gets and why. `locate` returns the GeoIP data
+    /// around an address, or why the GeoIP sources are unusable. `paths` holds the measured quality of the
+    /// network paths to the clusters, in cluster order, and is empty if there are no measurements.
     ///
     /// # Errors
-    /// Fails if the name is not steered.
+    ///
+    /// Fails if the name is not a steered service.
     pub fn explain(
         &self,
         snapshot: &Snapshot,

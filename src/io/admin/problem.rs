@@ -34,6 +34,8 @@ impl ApiError {
 /// The default status of each error. Clients rely on 422 for every failure except that of the server's disk.
 /// `/readyz`, `GET /drill` and the load routes have their own statuses.
 impl From<AdminError> for ApiError {
+    /// Converts a backend error to an HTTP error with the same message: status 500 for a storage failure, and
+    /// 422 for all other kinds.
     fn from(AdminError { kind, message }: AdminError) -> ApiError {
         let status = match kind {
             AdminErrorKind::Storage => StatusCode::INTERNAL_SERVER_ERROR,
@@ -48,6 +50,8 @@ impl From<AdminError> for ApiError {
 }
 
 impl IntoResponse for ApiError {
+    /// Builds an HTTP response with the error's status, its additional header, if any, and a problem details
+    /// JSON body (RFC 9457).
     fn into_response(self) -> Response {
         let ApiError { status, detail, header } = self;
         let title = status.canonical_reason().unwrap_or("Error");

@@ -132,6 +132,7 @@ impl TokenAuthenticator {
         }
     }
 
+    /// Locks the per-client rate limiter for invalid tokens, ignoring poisoning.
     fn lock_limiter(&self) -> std::sync::MutexGuard<'_, AuthFailureLimiter> {
         lock_ignore_poison(&self.limiter)
     }
@@ -146,8 +147,9 @@ impl AuthFailureLimiter {
         })
     }
 
-    /// Records an invalid token. If a report is due, returns the number of failures since the previous report
-    /// and whether this client is now rate-limited.
+    /// Counts a request with an invalid token against the client's rate limit. Failures are reported only at
+    /// intervals: if a report is due, returns the number of failures since the previous one and whether this
+    /// client is now rate-limited, and otherwise `None`.
     fn record_failure(&mut self, client_ip: IpAddr, now: Instant) -> Option<(u64, bool)> {
         if self.replenished_at.len() >= MAX_TRACKED_CLIENTS {
             self.replenished_at.retain(|_, replenished_at| *replenished_at > now);

@@ -97,8 +97,8 @@ pub async fn run_writer(reader: DnstapEndpoint, queue: Arc<FrameQueue>, counters
     }
 }
 
-/// Discards and counts frames until the queue is closed. Runs while there is no reader, so that the next
-/// reader gets current messages rather than stale ones.
+/// Discards queued dnstap frames and counts them as dropped, until the queue is closed. Runs while no dnstap
+/// collector is connected, so that the next one gets current messages rather than stale ones.
 async fn discard_frames(queue: &FrameQueue, counters: &DnstapCounters) {
     let mut discarded = FrameBatch::default();
     while !discarded.is_last {
@@ -112,7 +112,8 @@ fn stalled_reader_error() -> io::Error {
     io::Error::new(io::ErrorKind::TimedOut, "timed out waiting for the reader")
 }
 
-/// Connects to the reader and negotiates the content type.
+/// Connects to the dnstap collector at `reader` and performs the Frame Streams handshake, which negotiates
+/// the content type.
 async fn connect_and_handshake(reader: &DnstapEndpoint) -> io::Result<Box<dyn ReaderStream>> {
     let mut stream: Box<dyn ReaderStream> = match reader {
         DnstapEndpoint::Unix(path) => Box::new(UnixStream::connect(path).await?),
@@ -127,7 +128,7 @@ async fn connect_and_handshake(reader: &DnstapEndpoint) -> io::Result<Box<dyn Re
     Ok(stream)
 }
 
-/// Sends frames until the queue is closed or the connection fails.
+/// Sends queued dnstap frames to the collector on `stream` until the queue is closed or the connection fails.
 async fn send_frames(
     stream: &mut dyn ReaderStream,
     queue: &FrameQueue,
@@ -172,7 +173,8 @@ async fn write_all_unless_stalled(stream: &mut dyn ReaderStream, mut bytes: &[u8
     Ok(())
 }
 
-/// Encodes a control frame: a zero escape in place of the data length, followed by length, type and fields.
+/// Encodes a control frame of Frame Streams, the dnstap transport: a zero escape in place of the data length,
+/// followed by length, type and fields.
 fn encode_control_frame(frame_type: ControlFrameType) -> Vec<u8> {
     let mut frame = (frame_type as u32).to_be_bytes().to_vec();
     if frame_type != ControlFrameType::Stop {
@@ -183,7 +185,8 @@ fn encode_control_frame(frame_type: ControlFrameType) -> Vec<u8> {
     [&[0; 4], &(frame.len() as u32).to_be_bytes(), &frame[..]].concat()
 }
 
-/// Reads a control frame and returns its encoded fields. Fails unless it has the `expected` type.
+/// Reads a Frame Streams control frame from the dnstap collector and returns its encoded fields. Fails unless
+/// it has the `expected` type.
 async fn read_control_frame(
     stream: &mut dyn ReaderStream,
     expected: ControlFrameType,
@@ -199,8 +202,8 @@ async fn read_control_frame(
     if type_code == expected as u32 { Ok(fields) } else { Err(protocol_error()) }
 }
 
-/// Returns whether the `fields` of an ACCEPT frame allow the dnstap content type. A reader that lists no
-/// types accepts all.
+/// Returns whether the `fields` of a dnstap collector's Frame Streams ACCEPT frame allow the dnstap content
+/// type. A collector that lists no types accepts all.
 fn accepts_content_type(mut fields: &[u8]) -> bool {
     let mut has_content_types = false;
     while let Some((head, rest)) = fields.split_first_chunk::<8>() {

@@ -39,7 +39,8 @@ pub(super) struct FrameBatch {
 }
 
 impl FrameQueue {
-    /// Calls `write` to append one frame. Returns `false`, without calling it, if the queue is full.
+    /// Calls `write` to append one dnstap frame to the queue's buffer. Returns `false`, without calling it,
+    /// if the queue is full.
     pub(super) fn try_push(&self, write: impl FnOnce(&mut Vec<u8>)) -> bool {
         let mut pending = self.lock_pending();
         let has_capacity = pending.bytes.len() < MAX_QUEUED_BYTES;
@@ -50,7 +51,8 @@ impl FrameQueue {
         has_capacity
     }
 
-    /// Wakes the writer task if any frames are queued. Call it once per batch of frames.
+    /// Wakes the task that sends dnstap frames to the collector, if any frames are queued. Call it once per
+    /// batch of frames.
     pub fn flush(&self) {
         if !self.lock_pending().bytes.is_empty() {
             self.wakeup.notify_one();
@@ -63,8 +65,8 @@ impl FrameQueue {
         self.wakeup.notify_one();
     }
 
-    /// Waits until frames are queued or the queue is closed, then takes all frames. `spare_buf` is reused as
-    /// the queue's next buffer.
+    /// Waits until dnstap frames are queued or the queue is closed, then takes all frames. `spare_buf` is
+    /// reused as the queue's next buffer.
     pub(super) async fn take_batch(&self, mut spare_buf: Vec<u8>) -> FrameBatch {
         loop {
             {
@@ -85,6 +87,7 @@ impl FrameQueue {
         self.lock_pending().is_last
     }
 
+    /// Locks the dnstap frames that are waiting to be sent, ignoring poisoning.
     fn lock_pending(&self) -> MutexGuard<'_, FrameBatch> {
         lock_ignore_poison(&self.pending)
     }

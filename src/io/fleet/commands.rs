@@ -106,7 +106,8 @@ impl FleetCommand {
         }
     }
 
-    /// Returns whether the command only cancels an earlier one.
+    /// Returns whether this operator command only cancels an earlier one: it clears an override, removes an
+    /// ACME challenge, or unpins a Git commit.
     pub(super) fn is_cancellation(&self) -> bool {
         match self {
             FleetCommand::Override { verdict, .. } | FleetCommand::Scheduled { verdict, .. } => {
@@ -173,8 +174,9 @@ impl CommandEnvelope {
         Duration::from_millis([by_author_clock, by_local_clock].into_iter().flatten().min().unwrap_or(0))
     }
 
-    /// Returns the time left for a command that expires at `until_ms` by the author's clock. It never exceeds
-    /// the duration that the operator requested. The other parameters are as for `age`.
+    /// Returns the time left for an operator command that expires at `until_ms` by the clock of the server
+    /// that issued it. `now_ms` is the local Unix time, and that server's clock is `clock_offset_ms` ahead of
+    /// it. The result never exceeds the duration that the operator requested.
     pub fn remaining_time(&self, until_ms: u64, now_ms: u64, clock_offset_ms: i64) -> Duration {
         Duration::from_millis(until_ms.saturating_sub(self.at_ms))
             .saturating_sub(self.age(now_ms, clock_offset_ms))
@@ -186,9 +188,10 @@ impl CommandEnvelope {
         (self.clock, &self.author)
     }
 
-    /// Returns the [`CommandEnvelope::seen_clocks`] for a command that supersedes this one: by issuing
-    /// server, the logical clocks of this command and of those it had seen, limited to the most recent
-    /// servers. They let peers tell a deliberate replacement from a conflict.
+    /// Returns the [`CommandEnvelope::seen_clocks`] for a new operator command that replaces this one. It
+    /// maps each issuing server to the logical clock of its last command known to be replaced, including this
+    /// one, and keeps only the most recent servers. Peers use it to tell a deliberate replacement from a
+    /// concurrent, conflicting command.
     pub fn seen_clocks_for_successor(&self) -> BTreeMap<Arc<str>, u64> {
         let mut seen = self.seen_clocks.clone();
         seen.insert(Arc::clone(&self.author), self.clock);
@@ -221,7 +224,8 @@ pub struct SignedCommand {
 }
 
 impl SignedCommand {
-    /// Signs a command. If its JSON is too long, truncates the reason and then the operator's name.
+    /// Signs an operator command so that it can be replicated to the other nameservers. If its JSON is too
+    /// long, truncates the operator's stated reason and then the operator's name.
     pub fn sign(
         mut envelope: CommandEnvelope,
         credentials: &FleetCredentials,
@@ -242,8 +246,9 @@ impl SignedCommand {
         SignedCommand { envelope, wire_json: serde_json::to_string(&wire).unwrap_or_default().into() }
     }
 
-    /// Parses a command in wire form and verifies its signature. `now` is the local Unix time. Returns `None`
-    /// if the command is malformed, its clock is too far ahead, or it was not signed by its author.
+    /// Parses an operator command as sent between nameservers, and verifies its signature. `now` is the local
+    /// Unix time. Returns `None` if the command is malformed, its logical clock is too far ahead of `now`, or
+    /// it was not signed by the server that it names as its author.
     pub fn parse_and_verify(
         text: &str,
         credentials: &FleetCredentials,
@@ -262,8 +267,8 @@ impl SignedCommand {
     }
 }
 
-/// Builds the text that an author signs. Its first line prevents other signed fleet data from being accepted
-/// as a command.
+/// Builds the text that a nameserver signs for the operator command whose JSON is `text`. A fixed first line
+/// prevents other signed fleet data from being accepted as a command.
 fn signing_input(text: &str) -> String {
     format!("steerdns word\n{text}")
 }

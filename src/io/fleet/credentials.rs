@@ -61,12 +61,14 @@ impl Base64Bytes {
 }
 
 impl Serialize for Base64Bytes {
+    /// Serializes the bytes as a standard base64 string.
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.serialize_str(&self.to_base64())
     }
 }
 
 impl<'de> Deserialize<'de> for Base64Bytes {
+    /// Deserializes the bytes from a standard base64 string.
     fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Base64Bytes, D::Error> {
         let text = String::deserialize(deserializer)?;
         STANDARD.decode(text).map(Base64Bytes).map_err(serde::de::Error::custom)
@@ -219,8 +221,9 @@ impl FleetCredentials {
         self.verify_member_at(certificate, None).map(|member| member.key.0)
     }
 
-    /// Like [`FleetCredentials::verify_member`], but verifies at `time` and accepts removed servers. If
-    /// `time` is `None`, expiry is ignored.
+    /// Verifies `certificate` against the fleet CA as of `time`, and returns its owner's name and key, or
+    /// `None` if it is invalid. If `time` is `None`, expiry is ignored. Unlike
+    /// [`FleetCredentials::verify_member`], it accepts servers that were removed from the fleet.
     fn verify_member_at(&self, certificate: &Base64Bytes, time: Option<UnixTime>) -> Option<MemberIdentity> {
         let (authority, der) =
             (CertificateDer::from(&*self.authority.0), CertificateDer::from(&*certificate.0));
@@ -329,10 +332,12 @@ pub struct MemberIdentity {
 struct MemberPublicKey(Base64Bytes);
 
 impl PublicKeyData for MemberPublicKey {
+    /// Returns the raw bytes of a fleet server's public key, for issuing its certificate.
     fn der_bytes(&self) -> &[u8] {
         &self.0.0
     }
 
+    /// Returns ECDSA P-256 with SHA-256, the algorithm of every fleet server's key.
     fn algorithm(&self) -> &'static SignatureAlgorithm {
         &PKCS_ECDSA_P256_SHA256
     }

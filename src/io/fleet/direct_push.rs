@@ -26,8 +26,9 @@ impl PushFrameBuilder {
         PushFrameBuilder { generation, frames: Vec::new() }
     }
 
-    /// Appends a key and value. Together they must not exceed [`MAX_ENTRY_LEN`], so that two entries fit into
-    /// a frame.
+    /// Appends an urgent key and value to the frames that are sent directly to the other nameservers,
+    /// bypassing gossip. Together they must not exceed [`MAX_ENTRY_LEN`], so that two entries fit into a
+    /// frame.
     pub(super) fn push_entry(&mut self, key: &str, value: &str) {
         if self.frames.last().is_none_or(|last| last.len() >= MAX_ENTRY_LEN) {
             self.frames.push([PUSH_MAGIC, &self.generation.serialize_to_vec()].concat());
@@ -38,7 +39,8 @@ impl PushFrameBuilder {
         }
     }
 
-    /// Returns the encoded frames.
+    /// Returns the encoded frames, which carry urgent keys and values directly to the other nameservers,
+    /// bypassing gossip.
     pub(super) fn into_frames(self) -> Vec<Vec<u8>> {
         self.frames
     }

@@ -244,8 +244,8 @@ struct LocalValues {
 }
 
 impl LocalValues {
-    /// Returns whether an entry is small enough to publish. Logs only the first of consecutive rejections for
-    /// a key.
+    /// Returns whether `key` and `value` together are small enough to publish through gossip. Logs an error
+    /// if not, but only for the first of consecutive rejections for a key.
     fn check_entry_size(&mut self, key: &str, value: &str) -> bool {
         let len = key.len() + value.len();
         if len <= MAX_ENTRY_LEN {
@@ -262,7 +262,8 @@ impl LocalValues {
     }
 }
 
-/// Handles publish and sync requests until the last [`GossipHandle`] is dropped.
+/// Runs the loop that handles requests to the gossip `engine`: to publish a value to the other nameservers,
+/// or to start a gossip round with one of them. Ends when the last [`GossipHandle`] is dropped.
 async fn handle_requests(
     engine: &ChitchatHandle,
     request_rx: &mut mpsc::UnboundedReceiver<EngineRequest>,
@@ -351,7 +352,8 @@ struct TransportState {
 }
 
 impl TransportState {
-    /// Records server `name` as a known peer and returns its synthetic address.
+    /// Records the nameserver `name` as a gossip peer, and returns the synthetic socket address that
+    /// identifies it to the chitchat gossip library.
     fn register_peer(&self, name: &Arc<str>) -> SocketAddr {
         let address = synthetic_address(name);
         lock_ignore_poison(&self.names).entry(address).or_insert_with(|| Arc::clone(name));
@@ -381,6 +383,8 @@ struct ChitchatSocket(Arc<TransportState>);
 
 #[async_trait]
 impl Transport for ChitchatTransport {
+    /// Returns the socket through which the chitchat gossip library exchanges messages with the other
+    /// nameservers. Ignores the address, since no port is bound: messages are routed by server name.
     async fn open(&self, _: SocketAddr) -> anyhow::Result<Box<dyn Socket>> {
         Ok(Box::new(ChitchatSocket(Arc::clone(&self.0))))
     }
@@ -388,6 +392,8 @@ impl Transport for ChitchatTransport {
 
 #[async_trait]
 impl Socket for ChitchatSocket {
+    /// Sends a gossip message to the nameserver that the synthetic address `to` stands for. Drops the message
+    /// if no known server has that address.
     async fn send(&mut self, to: SocketAddr, message: ChitchatMessage) -> anyhow::Result<()> {
         let name = lock_ignore_poison(&self.0.names).get(&to).cloned();
         if let Some(name) = name {
@@ -396,6 +402,10 @@ impl Socket for ChitchatSocket {
         Ok(())
     }
 
+    /// Waits for the next gossip message from another nameserver, and returns it with the synthetic address
+    /// that identifies the sender. Forwards directly pushed values instead of returning them, and disconnects
+    /// a server that sends a malformed message.
+    ///
     /// Cancel-safe: chitchat may drop this future at any time without losing a received message.
     async fn recv(&mut self) -> anyhow::Result<(SocketAddr, ChitchatMessage)> {
         let mut inbox = self.0.inbox.lock().await;

@@ -94,6 +94,7 @@ pub fn split_gossip_key(key: &str) -> (&str, &str) {
     key.split_at(key.find('/').map_or(key.len(), |slash| slash + 1))
 }
 
+/// Parses `text` as JSON, or returns `T::default()` if that fails.
 fn parse_json_or_default<T: DeserializeOwned + Default>(text: &str) -> T {
     serde_json::from_str(text).unwrap_or_default()
 }

@@ -51,8 +51,9 @@ pub fn sign_value(signer: &FleetSigner, key: &str, stamp: u64, value: &str) -> S
     format!("{stamp:x} {} {value}", STANDARD_NO_PAD.encode(signature.0))
 }
 
-/// Signs a value, splitting it into parts if it is too long for one gossip entry. Returns the keys and values
-/// to publish. A value too long even for splitting stays in one entry, which gossip rejects.
+/// Signs a gossip value, splitting it into parts if it is too long for one gossip entry, and returns the keys
+/// and values to publish. `stamp` is the value's version number, which prevents replay. A value too long even
+/// for splitting stays in one entry, which gossip rejects.
 pub fn sign_and_split_value(
     signer: &FleetSigner,
     key: &str,
@@ -117,8 +118,8 @@ impl FleetMember {
         self.last_seen.is_some_and(|last_seen| now.saturating_duration_since(last_seen) < LIVENESS_TIMEOUT)
     }
 
-    /// Returns whether the server has been reachable long enough that its votes on node health no longer date
-    /// from a time when it was cut off.
+    /// Returns whether this peer nameserver has been reachable long enough for its votes on node health to be
+    /// trusted: they no longer date from a time when it was cut off from the network.
     pub fn is_settled(&self, now: Instant) -> bool {
         self.alive_since.is_some_and(|since| now.saturating_duration_since(since) >= SETTLE_TIME)
     }
@@ -128,7 +129,7 @@ impl FleetMember {
         self.alive_since
     }
 
-    /// Returns the unparsed value that the server published under `key`.
+    /// Returns the unparsed value that this peer nameserver published through gossip under `key`, if any.
     pub fn raw_value(&self, key: &str) -> Option<&Arc<str>> {
         self.values.get(key).map(|(_, value)| value)
     }
@@ -138,7 +139,8 @@ impl FleetMember {
         &self.certificate
     }
 
-    /// Buffers a value that arrived before the server's certificate. Drops it if the buffer is full.
+    /// Buffers a signed gossip value that cannot be verified yet because this peer's certificate has not
+    /// arrived. Drops it if the buffer is full.
     fn buffer_unverified(&mut self, key: &str, signed_value: &str) {
         let total_bytes = self.unverified_bytes + signed_value.len();
         if self.unverified.len() < MAX_VALUES && total_bytes <= MAX_VALUE_BYTES {
@@ -233,7 +235,8 @@ impl MemberTable {
         self.0.insert(Arc::clone(name), FleetMember { is_removed: true, ..FleetMember::default() });
     }
 
-    /// Takes the values of `owner` that arrived before its certificate, so that they can now be verified.
+    /// Removes and returns the signed gossip values, by key, that arrived from the nameserver `owner` before
+    /// its certificate did, so that they can now be verified.
     pub fn take_unverified(&mut self, owner: &str) -> BTreeMap<String, String> {
         let Some(member) = self.0.get_mut(owner) else { return BTreeMap::new() };
         member.unverified_bytes = 0;

@@ -158,8 +158,8 @@ impl PeerNotificationIndex {
 }
 
 /// Returns whether an alert destination that was notified of `last` no longer needs a notification of `event`
-/// for the same alert. A reminder also covers the initial firing, because a server that has just joined may
-/// see an alert fire after the others have repeated it.
+/// for the same alert. This is the case if they are equal, or if `last` is a reminder and `event` is the
+/// initial firing: a server that has just joined may see an alert fire after the others have repeated it.
 fn covers_event(last: AlertEvent, event: AlertEvent) -> bool {
     last == event || (last, event) == (AlertEvent::Repeated, AlertEvent::Fired)
 }

@@ -216,6 +216,7 @@ pub struct GitProcess {
 }
 
 impl Drop for GitProcess {
+    /// Kills git's process group and waits for git to exit.
     fn drop(&mut self) {
         // Kill the group before `wait`: until then, no other process can reuse its ID.
         drop(self.group.take());

@@ -59,10 +59,12 @@ impl GitMirror {
         &self.settings
     }
 
+    /// Returns the path of the bare Git repository, `mirror.git` in the mirror's directory.
     fn bare_repo_dir(&self) -> PathBuf {
         self.settings.directory.join("mirror.git")
     }
 
+    /// Returns the directory that holds the checked-out working copies, one per commit.
     fn working_copies_dir(&self) -> PathBuf {
         self.settings.directory.join("trees")
     }

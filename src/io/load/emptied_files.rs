@@ -52,7 +52,8 @@ impl FileEmptiness {
         FileEmptiness(self.0.into_iter().map(|(path, has_content)| (relative(path), has_content)).collect())
     }
 
-    /// Returns whether the file at `path` had any content.
+    /// Returns whether the file at `path` had any content when the configuration was loaded. Returns `false`
+    /// if the file was not recorded.
     pub fn has_content(&self, path: &Path) -> bool {
         self.0.get(path).is_some_and(|has_content| *has_content)
     }

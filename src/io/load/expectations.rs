@@ -20,8 +20,8 @@ pub struct ExpectationResults {
 }
 
 /// Tests the operator's `[[expect]]` assertions (which clients must get which clusters) against the compiled
-/// `plan`, and returns the number that passed and the failures. Adds a warning to `diagnostics` for each one
-/// that cannot be evaluated.
+/// configuration `plan`, and returns the number that passed and the failures. Adds a warning to `diagnostics`
+/// for each one that cannot be evaluated.
 pub(super) fn check_expectations(
     plan: &Arc<Plan>,
     raw: &[RawExpectation],

@@ -75,7 +75,8 @@ impl FileStamps {
         self.git_heads = files.map(|path| (path.clone(), FileStamp::from_path(&path))).collect();
     }
 
-    /// Returns the paths of the files that could be read.
+    /// Returns the paths of the recorded configuration files, except those whose size and timestamps could
+    /// not be read.
     pub fn readable_files(&self) -> impl Iterator<Item = &Path> {
         self.files.iter().filter(|(_, stamp)| stamp.is_some()).map(|(path, _)| &**path)
     }

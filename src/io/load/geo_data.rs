@@ -101,7 +101,9 @@ impl GeoData {
         LocationTable::from_sources(self.databases.iter().chain(&builtin), &geofeeds)
     }
 
-    /// Reads the GeoIP databases, and returns the metadata that identifies their files later.
+    /// Reads and parses the GeoIP databases that `geoip` lists into `self`, and adds failures to
+    /// `diagnostics`. Returns each one's checksum, file metadata and build time, so that a later load can
+    /// tell whether it has changed.
     pub(super) fn read_databases(
         &mut self,
         geoip: &GeoipConfig,

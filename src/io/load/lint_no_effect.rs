@@ -20,8 +20,8 @@ use steerdns_core::topology::geo::countries::subdivision_point;
 /// more `answers`.
 const MAX_WEIGHT_SUGGESTIONS: usize = 20;
 
-/// Warns about rules that match no client, nodes that appear in no answer, and services that configured
-/// overrides leave without nodes.
+/// Warns about configuration that has no effect: policy rules that match no client, nodes that appear in no
+/// DNS answer, and services that configured overrides leave without nodes.
 pub(super) fn lint_ineffective_settings(
     plan: &Arc<Plan>,
     spans: &DefinitionSpans,
@@ -169,8 +169,9 @@ fn warn_unused_nodes(plan: &Plan, spans: &DefinitionSpans, diagnostics: &mut Vec
     }
 }
 
-/// Returns the minimum weight at which the cluster's node at index `node` appears in some DNS answer, or
-/// `None` if no weight is enough. `kind` gives the IP family and the number of addresses per answer.
+/// Returns the lowest load-balancing weight that the cluster's node at index `node` would need to appear in
+/// some DNS answer, or `None` if no weight is enough. `kind` gives the IP family and the number of addresses
+/// per answer.
 fn min_effective_weight(cluster: &Cluster, node: usize, kind: &PoolKind) -> Option<u32> {
     let mut trial = cluster.clone();
     let mut is_in_rotation = |weight: u32| {

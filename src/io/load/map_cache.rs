@@ -98,8 +98,9 @@ struct MapCacheState {
 }
 
 impl MapCache {
-    /// Returns the cached checksums and build times of the GeoIP databases at `paths`, if all their files
-    /// look unchanged by size, modification time and last 4 KiB. With `assume_unchanged`, skips that check.
+    /// Returns the cached checksums and build times of the GeoIP databases at `paths`, or `None` unless all
+    /// are cached and their files look unchanged by size, modification time and last 4 KiB. With
+    /// `assume_unchanged`, does not look at the files.
     pub(super) fn unchanged_databases(
         &self,
         state_dir: &Path,
@@ -118,8 +119,9 @@ impl MapCache {
         unchanged.collect()
     }
 
-    /// Returns the cached client-to-cluster map whose inputs hash to `fingerprint`, from memory or disk. It
-    /// holds indices into the policy's candidate clusters instead of cluster IDs: see [`to_shareable`].
+    /// Looks up a policy's compiled map from client addresses to clusters by `fingerprint`, the hash of its
+    /// inputs, in memory and then on disk. Returns `None` if it is not cached. The map identifies each
+    /// cluster by its position among those that the policy may choose, not by ID: see [`to_shareable`].
     pub(super) fn find_map(&self, state_dir: &Path, fingerprint: u128) -> Option<PolicyMap> {
         let active = lock_ignore_poison(&self.state)
             .active_maps
@@ -142,14 +144,16 @@ impl MapCache {
         lock_ignore_poison(&self.state).geofeeds.clone()
     }
 
-    /// Returns the served configuration's node orders (which of a cluster's nodes each share of the clients
-    /// prefers), so that a reload recomputes only those whose nodes changed.
+    /// Returns, for each cluster of the configuration being served, the order in which clients prefer its
+    /// nodes, by hash slot of the client address. A reload reuses these orders for clusters whose nodes are
+    /// unchanged.
     pub(super) fn node_orders(&self) -> AssignmentCache {
         lock_ignore_poison(&self.state).orders.clone()
     }
 
-    /// Caches, for reuse by the next reload, the client-to-cluster maps and per-cluster node preference
-    /// orders of `plan`, along with the GeoIP databases and geofeeds that they were compiled from.
+    /// Caches, for reuse by the next reload, the expensive parts of the compiled configuration `plan`: the
+    /// maps from client addresses to clusters, and the order in which clients prefer each cluster's nodes.
+    /// Also caches the GeoIP databases' metadata and the geofeeds that they were compiled from.
     pub(super) fn set_active(
         &self,
         plan: &Plan,
@@ -193,7 +197,8 @@ fn cache_file_path(state_dir: &Path, fingerprint: u128, extension: &str) -> Path
 }
 
 impl FileSignature {
-    /// Reads the size, modification time and last 4 KiB of the file at `path`.
+    /// Reads the size and modification time of the file at `path`, and checksums its last 4 KiB, so that a
+    /// change can be detected without reading the whole file.
     pub(super) fn from_path(path: &Path) -> io::Result<FileSignature> {
         let mut file = open_regular_file(path)?;
         let metadata = file.metadata()?;
@@ -206,7 +211,7 @@ impl FileSignature {
 }
 
 impl CachedDatabaseInfo {
-    /// Returns the database's name and build time.
+    /// Returns the GeoIP database's file path and the time at which its vendor built it.
     pub(super) fn build_info(&self) -> DatabaseBuildDate {
         DatabaseBuildDate {
             name: self.read.path.to_string_lossy().into(),
@@ -237,7 +242,8 @@ pub(super) fn geo_fingerprint(databases: &[CachedDatabaseInfo], geo_data: &GeoDa
     geo_fingerprint_from_checksums(geo_data.builtin, databases, &geo_data.geofeeds)
 }
 
-/// Computes the same hash as [`geo_fingerprint`], from the checksums of the databases.
+/// Returns a hash of all geolocation sources (built-in table, GeoIP databases and geofeeds), for use as a
+/// cache key. Computes the same hash as [`geo_fingerprint`], but needs only the checksums of the databases.
 pub(super) fn geo_fingerprint_from_checksums(
     builtin: Option<BuiltinTable>,
     database_checksums: Vec<u64>,

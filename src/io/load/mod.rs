@@ -106,7 +106,8 @@ impl LoadedConfig {
         Err(self.diagnostics)
     }
 
-    /// Rejects the configuration if a file is now empty for which `had_content` returns `true`.
+    /// Rejects the configuration if one of its files is now empty although `had_content` says that it was not
+    /// before, as may happen after a failed copy.
     ///
     /// # Errors
     /// Returns an error for each emptied file, and all warnings.
@@ -541,9 +542,9 @@ pub fn read_alert_config(config_path: &Path) -> Result<(AlertingConfig, ServerCo
     if has_errors(&diagnostics) { Err(diagnostics) } else { Ok((settings, server)) }
 }
 
-/// Loads the configuration without GeoIP databases and geofeeds, so all clients of a policy get the same
-/// cluster. That is enough to answer names that are not steered by location. Returns `None` if a file has an
-/// error.
+/// Loads the server settings and compiles the configuration without GeoIP databases and geofeeds, so all
+/// clients of a steering policy get the same cluster. That is enough to answer names that are not steered by
+/// location. Returns `None` if a file has an error.
 pub fn load_without_geo_data(config_path: &Path) -> Option<(ServerConfig, Plan)> {
     let (validated, diagnostics) = ConfigLoader::new(config_path).read_and_link();
     let validated = validated.filter(|_| !has_errors(&diagnostics))?;

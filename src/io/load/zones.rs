@@ -23,8 +23,9 @@ impl ConfigLoader<'_> {
     }
 
     /// Reads the configuration files and resolves the references between them, like
-    /// [`ConfigLoader::read_and_link`]. Files that are only inspected to produce a note are read from
-    /// `untracked_fs`, so that they are not recorded as part of the load.
+    /// [`ConfigLoader::read_and_link`]. Returns the configuration, or `None` if errors prevent that, and all
+    /// diagnostics. Files that are only inspected to produce an informational diagnostic are read from
+    /// `untracked_fs`, so that they are not recorded as inputs of the load.
     pub(super) fn read_and_link_with(
         self,
         untracked_fs: FileSystem<'_>,

@@ -47,6 +47,7 @@ impl JournalSocket {
 }
 
 impl Write for JournalSocket {
+    /// Sends `message` to journald as one datagram.
     fn write(&mut self, message: &[u8]) -> io::Result<usize> {
         self.socket.send_to(message, &self.path)
     }
@@ -67,6 +68,7 @@ impl JournalLayer {
 }
 
 impl<S: Subscriber> Layer<S> for JournalLayer {
+    /// Sends a log event to journald as a structured entry, with its level as the syslog priority.
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
         let priority = match *event.metadata().level() {
             Level::ERROR => "3",
@@ -111,10 +113,14 @@ impl JournalEntry {
 }
 
 impl Visit for JournalEntry {
+    /// Adds a log event's string field to the journald entry, without quotes.
     fn record_str(&mut self, field: &Field, value: &str) {
         self.record_debug(field, &format_args!("{value}"));
     }
 
+    /// Adds a log event's field to the journald entry, with control characters other than newlines escaped.
+    /// The `message` field becomes the entry's text; any other becomes an uppercase journald field and is
+    /// also appended to the text.
     fn record_debug(&mut self, field: &Field, value: &dyn Debug) {
         // `journalctl` hides messages that contain control characters other than newlines.
         let mut text = String::new();

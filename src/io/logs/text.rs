@@ -30,6 +30,7 @@ pub(super) struct EscapingWriter<'a, W> {
 }
 
 impl<W: Write> Write for EscapingWriter<'_, W> {
+    /// Writes `text` with control characters escaped, and each newline replaced by `self.newline`.
     fn write_str(&mut self, text: &str) -> fmt::Result {
         for c in text.chars() {
             match c {

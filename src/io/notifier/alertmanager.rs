@@ -123,7 +123,8 @@ async fn run_report_loop<Posting: Future<Output = Result<(), DeliveryError>>>(
     }
 }
 
-/// Posts firing and resolved alerts, in batches of at most [`MAX_ALERTS_PER_REQUEST`].
+/// Posts firing and resolved alerts to an Alertmanager at `endpoint`, in batches of at most
+/// [`MAX_ALERTS_PER_REQUEST`].
 async fn post_alerts(
     destination: &NotifyDestination,
     endpoint: &WebhookEndpoint,

@@ -171,7 +171,8 @@ async fn read_body(mut body: Incoming, buf: &mut Vec<u8>) {
     }
 }
 
-/// Converts a hyper error into a transient error with a message for the operator.
+/// Converts a hyper error from sending an alert notification into a transient (retryable) error with a
+/// message for the operator.
 fn convert_hyper_error(error: &hyper::Error) -> DeliveryError {
     let io = error.source().and_then(|source| source.downcast_ref::<io::Error>());
     DeliveryError::Transient(match io {

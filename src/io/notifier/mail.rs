@@ -31,7 +31,7 @@ const DATA_TIMEOUT: Duration = Duration::from_secs(600);
 /// Timeout for QUIT, at which point the delivery result is already known.
 const QUIT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Sends a notification to `to`, one of the receiver's recipients.
+/// Emails an alert notification to `to`, one of the configured recipients, over a new SMTP connection.
 pub(super) async fn send_email(
     config: &EmailConfig,
     to: &str,
@@ -138,14 +138,14 @@ impl OutgoingEmail {
     }
 }
 
-/// Converts an SMTP error from before RCPT. It concerns this server or the mail server, and can be fixed
-/// while the email stays queued.
+/// Converts an SMTP error from before the RCPT command into a transient (retryable) delivery error. Such an
+/// error concerns this server or the mail server, and can be fixed while the email stays queued.
 pub(super) fn to_transient_error(error: smtp::Error) -> DeliveryError {
     DeliveryError::Transient(format_smtp_error(&error))
 }
 
-/// Classifies an SMTP error from RCPT onward: 5xx is permanent (RFC 5321 §4.2.1), unless it concerns
-/// authentication (RFC 4954 §6).
+/// Converts an SMTP error from the RCPT command or later into a delivery error. A 5xx reply is permanent (RFC
+/// 5321 §4.2.1), unless it concerns authentication (RFC 4954 §6); all other errors are transient.
 fn classify_rejection(error: smtp::Error) -> DeliveryError {
     let is_auth_error = matches!(error.status().map(u16::from), Some(530..=538));
     match error.is_permanent() && !is_auth_error {

@@ -107,8 +107,8 @@ pub struct NotifyDestination {
 }
 
 impl NotifyDestination {
-    /// Returns the destinations of a receiver. Email has one per recipient, because recipients fail
-    /// independently; all other receivers have one.
+    /// Splits a configured alert receiver into the destinations to which notifications are delivered. Email
+    /// has one per recipient, because recipients fail independently; all other receivers have one.
     pub fn for_receiver(receiver: &Arc<AlertReceiver>, server_name: &Arc<str>) -> Vec<NotifyDestination> {
         let recipients = match &receiver.delivery {
             DeliveryMethod::Email(mail) => mail.to.iter().map(|to| Some(to.as_str().into())).collect(),
@@ -125,7 +125,8 @@ impl NotifyDestination {
         recipients.into_iter().map(make_destination).collect()
     }
 
-    /// Returns the display name: the receiver's name, plus the recipient for email.
+    /// Returns the name to show in logs: the alert receiver's configured name, plus the recipient's address
+    /// for email.
     pub fn name(&self) -> Arc<str> {
         match &self.recipient {
             Some(recipient) => format!("{} ({recipient})", self.receiver.name).into(),
@@ -133,7 +134,7 @@ impl NotifyDestination {
         }
     }
 
-    /// Returns the server name and runbook link that every message includes.
+    /// Returns the server name and runbook link that every alert notification includes.
     fn message_context(&self) -> MessageContext<'_> {
         MessageContext { server: &self.server_name, runbook: &self.receiver.runbook }
     }
@@ -181,7 +182,9 @@ impl DeliveryQueue {
     }
 }
 
-/// Delivers the notifications in `queue` in order, retrying failed ones. Runs until the future is dropped.
+/// Delivers the alert notifications in `queue` to `destination` in order, retrying failed ones and dropping
+/// those that are permanently rejected. Calls `on_attempt` with the result of each attempt. Runs until the
+/// future is dropped.
 pub async fn run_delivery_loop(
     destination: NotifyDestination,
     queue: Arc<DeliveryQueue>,
@@ -265,8 +268,8 @@ impl RetryBackoff {
         RetryBackoff { name: Arc::clone(name), failure_count: 0 }
     }
 
-    /// Records a failed attempt and returns the delay before the next one, which is at least the delay that
-    /// the receiver requested.
+    /// Records a failed attempt to deliver an alert notification, and returns the delay before the next
+    /// attempt. That is at least any delay that the receiving service requested in `error`.
     fn record_failure(&mut self, error: &DeliveryError) -> Duration {
         let name = &self.name;
         if self.failure_count == 0 {
@@ -297,8 +300,8 @@ impl RetryBackoff {
     }
 }
 
-/// Makes one attempt to deliver a notification. If the receiver rejects the message itself, tries its shorter
-/// forms immediately, because few services report that a message is too long.
+/// Makes one attempt to deliver an alert notification. If the receiving service rejects the message itself,
+/// tries shortened versions immediately, because few services report that a message is too long.
 ///
 /// # Errors
 /// Returns why the notification was not accepted, including the receiver's own message if there is one.
@@ -339,8 +342,9 @@ pub async fn deliver_notification(
     result
 }
 
-/// Makes one attempt to deliver a rendered body that is not a notification, such as an eviction request, to a
-/// webhook or a program.
+/// Makes one attempt to send `body` unchanged to a webhook or a program; other delivery methods fail. This is
+/// for messages other than alert notifications, such as an eviction request, which asks to disconnect clients
+/// from a drained or failed node.
 ///
 /// # Errors
 /// Returns why the body was not accepted.
@@ -354,7 +358,8 @@ pub async fn deliver_body(delivery: &DeliveryMethod, body: String) -> Result<(),
     }
 }
 
-/// Sends a notification using the receiver's delivery method, without retries or fallbacks.
+/// Sends an alert notification by the destination's delivery method (webhook, chat bot, program, Alertmanager
+/// or email), without retries or fallback to a shorter message.
 async fn send_once(
     destination: &NotifyDestination,
     notification: &Notification,
@@ -383,7 +388,8 @@ async fn send_once(
     }
 }
 
-/// Renders the receiver's body template for a notification. Returns `None` if the receiver has no template.
+/// Fills in the body template that is configured for a webhook or program with the values of an alert
+/// notification. Returns `None` for other kinds of alert receiver, which have no template.
 fn render_template(destination: &NotifyDestination, notification: &Notification) -> Option<String> {
     let (template, escaping, token) = match &destination.receiver.delivery {
         DeliveryMethod::Webhook(endpoint, template, escaping) => {

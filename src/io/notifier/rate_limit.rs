@@ -17,7 +17,8 @@ pub(super) struct DeliveryRateLimiter {
 }
 
 impl DeliveryRateLimiter {
-    /// Creates the limiter for a delivery method. Methods without a documented rate limit never wait.
+    /// Creates the limiter that keeps alert notifications within the documented rate limit of `method`. Only
+    /// chat bots have one; other methods never wait.
     pub(super) fn for_method(method: &DeliveryMethod) -> DeliveryRateLimiter {
         let (burst, interval_ms) = match method {
             // 5 per second and 100 per minute.

@@ -37,8 +37,9 @@ enum RejectionCause {
     Settings,
 }
 
-/// Returns `Ok` if the response confirms delivery, or else the kind of failure. A chat bot's response must
-/// hold the confirmation of its `platform`; `expect` holds the operator's own success criteria.
+/// Returns `Ok` if the HTTP response confirms that an alert notification was delivered, or else an error that
+/// says whether to retry. A chat bot's response must hold the confirmation of its `platform`; `expect` holds
+/// the operator's own success criteria.
 pub(super) fn classify_response(
     response: &WebhookResponse,
     platform: Option<ChatPlatform>,
@@ -107,8 +108,9 @@ fn is_bot_confirmation(platform: ChatPlatform, json: &Value) -> bool {
     }
 }
 
-/// Returns whether the body from an unknown service clearly reports an error. `code` alone is not enough: 0,
-/// 1, 200 and 1000 each mean success for some service.
+/// Returns whether a webhook's JSON response body clearly reports an error, such as `"ok": false`, when the
+/// service behind it is unknown. A `code` field alone is not enough: 0, 1, 200 and 1000 each mean success for
+/// some service.
 fn is_error_body(json: &Value) -> bool {
     let is_one_of = |key: &str, values: &[&str]| {
         json[key].as_str().is_some_and(|text| values.iter().any(|value| text.eq_ignore_ascii_case(value)))
@@ -121,7 +123,9 @@ fn is_error_body(json: &Value) -> bool {
         || ["status", "result"].iter().any(|key| is_one_of(key, &["error", "fail", "failed", "failure"]))
 }
 
-/// Classifies a documented error code of DingTalk or WeCom (`errcode`) or Feishu (`code`).
+/// Maps the error code in a chat bot's JSON response (`errcode` for DingTalk and WeCom, `code` for Feishu) to
+/// its documented cause: a rate limit, the message, or the settings. Returns `None` if there is no known
+/// error code.
 fn classify_error_code(json: &Value) -> Option<RejectionCause> {
     let field_contains =
         |key: &str, part: &str| json[key].as_str().is_some_and(|text| text.to_lowercase().contains(part));
@@ -162,7 +166,7 @@ pub(super) fn capped_retry_delay(seconds: f64) -> Option<Duration> {
     (seconds >= 0.0).then(|| Duration::from_secs_f64(seconds.min(MAX_RETRY_AFTER.as_secs_f64())))
 }
 
-/// Parses an error code, which some services send as a string.
+/// Parses the error code in a webhook's JSON response, which may be a number or a string of digits.
 fn parse_error_code(value: &Value) -> Option<i64> {
     value.as_i64().or_else(|| value.as_str()?.parse().ok())
 }

@@ -23,7 +23,7 @@ use steerdns_core::observability::alert::receiver::{EmailConfig, MailTls};
 /// lettre expects a greeting on every new stream, but servers send none after STARTTLS (RFC 3207 §4.2).
 const SYNTHETIC_GREETING: &[u8] = b"220 ready\r\n";
 
-/// Connects, starts TLS as configured, and sends EHLO.
+/// Connects to the SMTP server, starts TLS as configured, and sends EHLO.
 pub(super) async fn connect(
     config: &EmailConfig,
     ehlo_name: &ClientId,

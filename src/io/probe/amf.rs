@@ -37,7 +37,8 @@ pub(super) fn read_number(bytes: &[u8]) -> Option<(f64, &[u8])> {
     Some((f64::from_be_bytes(*number), rest))
 }
 
-/// Parses a length-prefixed string without a type marker, and returns it with the remaining bytes.
+/// Parses an AMF0 string that has a two-byte length prefix and no type marker, and returns it with the
+/// remaining bytes. Returns `None` if `bytes` is too short.
 pub(super) fn read_length_prefixed(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     let (length, rest) = bytes.split_first_chunk::<2>()?;
     rest.split_at_checked(usize::from(u16::from_be_bytes(*length)))

@@ -170,6 +170,7 @@ impl ProbeDeadline {
 
 /// Formats the timeout for error messages, such as `within 400 ms`.
 impl fmt::Display for ProbeDeadline {
+    /// Formats the current timeout for use in an error message, such as `within 500 ms`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "within {} ms", self.current_timeout().as_millis())
     }

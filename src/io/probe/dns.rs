@@ -12,7 +12,7 @@ use steerdns_core::health::check::{DnsCheck, DnsCheckTransport, RCODES};
 
 const LAYER: &str = "answer";
 
-/// Sends the check's query and validates the response.
+/// Probes a DNS server: sends the health check's query over UDP or TCP, and validates the response.
 pub(super) async fn probe_dns(probe: &ProbeContext<'_>, check: &DnsCheck) -> Result<(), ProbeError> {
     let (address, deadline) = (probe.spec.probe_addr, &probe.deadline);
     let id = super::random_bytes()?;
@@ -52,7 +52,8 @@ pub async fn exchange_over_tcp(stream: &mut TcpStream, query: &[u8]) -> io::Resu
     Ok(bytes)
 }
 
-/// Parses and validates a received message. Returns `None` if it is the response to a different query.
+/// Parses a DNS message that a probe received, and checks it against the health check's expectations. Returns
+/// `None` if it is not the response to `question`.
 fn evaluate_message(
     message: &[u8],
     question: &OutgoingQuery,
@@ -65,7 +66,8 @@ fn evaluate_message(
     }
 }
 
-/// Validates the rcode, the AA flag and the number of answer records against the check.
+/// Checks that a DNS response has the rcode, the AA flag and the minimum number of answer records that the
+/// health check expects.
 fn validate_response(response: &ParsedResponse<'_>, check: &DnsCheck) -> Result<(), ProbeError> {
     let rcode_name = |rcode: u16| match RCODES.iter().find(|(_, known)| *known == rcode) {
         Some((name, _)) => (*name).into(),

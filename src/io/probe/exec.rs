@@ -44,6 +44,8 @@ pub(super) struct CommandSlots {
 }
 
 impl Default for CommandSlots {
+    /// Creates the concurrency limits for an `exec` health check's commands: one for normal commands, and a
+    /// separate one for addresses whose commands keep timing out.
     fn default() -> CommandSlots {
         CommandSlots { normal: Semaphore::new(MAX_CONCURRENT), hung: Semaphore::new(MAX_CONCURRENT_HUNG) }
     }

@@ -40,7 +40,8 @@ const OK: usize = 0;
 const NOT_FOUND: usize = 5;
 const UNIMPLEMENTED: usize = 12;
 
-/// Calls the health service, and succeeds if it reports SERVING.
+/// Probes a node with the gRPC health checking protocol, and succeeds if it reports SERVING. With TLS, adds
+/// the certificate's expiry to `details`.
 pub(super) async fn probe_grpc(
     probe: &ProbeContext<'_>,
     check: &GrpcCheck,

@@ -27,8 +27,8 @@ const MAX_STALE_TARGET_DURATIONS: u32 = 3;
 /// Maximum redirects followed per playlist. MediaMTX sends one to test whether the player stores cookies.
 const MAX_REDIRECTS: usize = 5;
 
-/// Fetches the playlist, or the first variant of a master playlist, and checks that it has advanced. If it
-/// has, adds its newest segments to `details`.
+/// Probes an HLS stream: fetches its playlist, or the first variant of a master playlist, and checks that it
+/// has segments and, if live, keeps advancing. On success, adds its newest segments to `details`.
 pub(super) async fn probe_hls(
     probe: &ProbeContext<'_>,
     check: &HlsCheck,
@@ -124,10 +124,9 @@ fn parse_or_fail(text: &[u8]) -> Result<HlsPlaylist<'_>, ProbeError> {
     hls_playlist::parse_playlist(text).map_err(|reason| ProbeError::at_layer(LAYER, reason))
 }
 
-/// Checks that a playlist is playable and, for a live check, that it advances. Records its position in
-/// `positions`.
-///
-/// A playlist whose `age` is already too high at the first probe is neither a success nor a failure; the next
+/// Checks that an HLS playlist is playable and, if the health check is for a live stream, that it keeps
+/// gaining segments. `positions` records how far it had advanced at each probe. A playlist whose `age` (time
+/// since modification) is already too high at the first probe is neither a success nor a failure; the next
 /// probe decides.
 fn validate_playlist(
     check: &HlsCheck,

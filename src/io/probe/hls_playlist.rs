@@ -33,8 +33,9 @@ impl MediaPlaylist {
     }
 }
 
-/// Parses a playlist. Skips tags that probes do not need, as clients must for unknown ones (RFC 8216 §6.3.1).
-/// Names and titles need not be UTF-8, because packagers write file names unchanged and players accept that.
+/// Parses an HLS master or media playlist. Skips tags that probes do not need, as clients must for unknown
+/// ones (RFC 8216 §6.3.1). Names and titles need not be UTF-8, because packagers write file names unchanged
+/// and players accept that.
 pub(super) fn parse_playlist(text: &[u8]) -> Result<HlsPlaylist<'_>, &'static str> {
     let mut lines = text.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii_end);
     if lines.next() != Some(b"#EXTM3U") {

@@ -86,7 +86,8 @@ fn measure_clock_skew(headers: &HeaderMap, target_state: &TargetProbeState) -> O
     Some(ProbeDetail::Clock { ahead_secs })
 }
 
-/// Returns the check's body size limit. Prometheus expositions are often larger than other responses.
+/// Returns the maximum size of the response body that an HTTP health check reads. It is higher if the check
+/// reads the node's load from Prometheus metrics, which are often larger than other responses.
 fn max_body_bytes(check: &HttpCheck) -> usize {
     match check.load.as_ref().map(|source| &source.metric) {
         Some(LoadMetric::Prometheus(_)) => MAX_PROMETHEUS_BODY_BYTES,

@@ -265,6 +265,8 @@ impl ConnectionTasks {
 }
 
 impl<F: Future<Output = ()> + Send + 'static> Executor<F> for ConnectionExecutor {
+    /// Spawns one of hyper's background futures in the HTTP connection's task set, or drops it if that set no
+    /// longer exists.
     fn execute(&self, future: F) {
         if let Some(tasks) = self.0.upgrade() {
             lock_ignore_poison(&tasks).spawn(future);

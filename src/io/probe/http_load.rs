@@ -70,8 +70,9 @@ pub(super) async fn collect_body_load(
     details.extend(load.ok().flatten());
 }
 
-/// Returns the number of connected clients: the sum of `numbers`, less `baseline`. Returns `None` if the sum
-/// is negative or not finite.
+/// Returns how many clients are connected to a probed node: the sum of the connection counts that it reports
+/// in `numbers`, less `baseline`, the count without any clients. Returns `None` if the sum is negative or not
+/// finite.
 fn count_clients(numbers: &[f64], baseline: u32) -> Option<u32> {
     let total: f64 = numbers.iter().sum();
     (total.is_finite() && total >= 0.0).then(|| (total.ceil() as u32).saturating_sub(baseline))
@@ -97,8 +98,9 @@ async fn read_numbers(
     select_numbers(&source.metric, bytes).ok_or_else(|| "metric not found in the response body".into())
 }
 
-/// Returns the counter's increase per second since `last`, and updates `last`. Returns `None` without a
-/// usable earlier sample.
+/// Returns a counter's increase per second between the samples `last` and `current`, and stores `current` in
+/// `last`. Returns `None` if there is no earlier sample, the counter was reset, or `last` is too recent (it
+/// is then kept).
 fn update_rate(last: &mut Option<CounterSample>, current: CounterSample) -> Option<f64> {
     let Some(previous) = *last else {
         *last = Some(current);
@@ -119,8 +121,8 @@ fn load_detail(used: f64) -> Option<ProbeDetail> {
     (used.is_finite() && used >= 0.0).then_some(ProbeDetail::Load { used })
 }
 
-/// Returns the JSON numbers or the values of the Prometheus series in `body` that match `metric`, or `None`
-/// if there are none.
+/// Extracts a node's load figures from the HTTP response `body`: the JSON numbers or Prometheus sample values
+/// that `metric` selects. Returns `None` if there are none.
 fn select_numbers(metric: &LoadMetric, body: &[u8]) -> Option<Vec<f64>> {
     let numbers: Vec<f64> = match metric {
         LoadMetric::Json(pointer) => select_json_numbers(&serde_json::from_slice(body).ok()?, pointer),
@@ -132,7 +134,8 @@ fn select_numbers(metric: &LoadMetric, body: &[u8]) -> Option<Vec<f64>> {
     (!numbers.is_empty()).then_some(numbers)
 }
 
-/// Returns the raw load value: the mean of JSON numbers, or the sum of Prometheus series.
+/// Combines the `numbers` that `metric` selected from a node's HTTP response into one raw load value: their
+/// mean for JSON, or their sum for Prometheus series.
 fn combine_numbers(metric: &LoadMetric, numbers: &[f64]) -> f64 {
     let sum: f64 = numbers.iter().sum();
     match metric {

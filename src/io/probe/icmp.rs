@@ -142,6 +142,7 @@ impl IcmpSocket {
 }
 
 impl Drop for IcmpSocket {
+    /// Stops the background task that receives echo replies.
     fn drop(&mut self) {
         self.receive_task.abort();
     }
@@ -155,6 +156,7 @@ struct PendingReply<'p> {
 }
 
 impl Drop for PendingReply<'_> {
+    /// Unregisters the expected ICMP echo reply, so that a late one is ignored.
     fn drop(&mut self) {
         lock_ignore_poison(&self.socket.pending).remove(&self.token);
     }

@@ -74,7 +74,8 @@ fn is_ancestor_soa(soa: Option<&Record<SOA>>, zone: &Name) -> bool {
     soa.is_some_and(|soa| soa.name.num_labels() < zone.num_labels() && soa.name.zone_of(&zone))
 }
 
-/// Formats the servers that [`lookup_parent_ds`] queried, for error messages.
+/// Formats the addresses of the DNS servers that [`lookup_parent_ds`] queried, for error messages. An empty
+/// list yields "the system resolver".
 fn describe_servers(servers: &[SocketAddr]) -> String {
     match servers {
         [] => "the system resolver".into(),

@@ -72,6 +72,7 @@ fn parse_utilization(fields: &str) -> Option<f64> {
     Some(value / full_scale).filter(|ratio| ratio.is_finite() && *ratio >= 0.0)
 }
 
+/// Parses a floating-point number. Returns `None` if it is invalid, infinite or NaN.
 fn parse_finite_number(text: &str) -> Option<f64> {
     text.parse().ok().filter(|number: &f64| number.is_finite())
 }

@@ -52,8 +52,8 @@ pub(super) struct CachedLookup {
 }
 
 impl TargetResolver {
-    /// Returns the resolver for these servers, or the system resolver if there are none. Rebuilds it when the
-    /// servers change.
+    /// Returns a DNS resolver that queries `servers`, or the system's resolvers if the list is empty. The
+    /// resolver is cached, and rebuilt when `servers` changes.
     fn get_or_build(&self, servers: &Arc<[SocketAddr]>) -> Result<TokioResolver, ProbeError> {
         let mut cached = lock_ignore_poison(&self.0);
         if let Some((_, resolver)) = cached.as_ref().filter(|(addresses, _)| addresses == servers) {

@@ -193,7 +193,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RtmpSession<S> {
         let _ = self.stream.shutdown().await;
     }
 
-    /// Writes and flushes encoded chunks.
+    /// Writes and flushes `bytes`, which are encoded RTMP chunks. `layer` names the protocol step to report
+    /// in an error.
     pub(super) async fn send(&mut self, layer: &'static str, bytes: &[u8]) -> Result<(), ProbeError> {
         self.stream.write_all(bytes).await.map_err(|error| ProbeError::from_io(layer, &error))?;
         // TLS may buffer the data.
@@ -215,8 +216,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RtmpSession<S> {
         Ok(message)
     }
 
-    /// Reads more bytes and sends any acknowledgement that the server requires (§5.4.3). Returns `false` once
-    /// the server has closed the connection.
+    /// Reads more bytes from the RTMP server into the chunk decoder, and sends any acknowledgement that the
+    /// server requires (RTMP specification §5.4.3). Returns `false` once the server has closed the
+    /// connection. `layer` names the protocol step to report in an error.
     pub(super) async fn receive_more(&mut self, layer: &'static str) -> Result<bool, ProbeError> {
         let mut buf = [0; 4096];
         let len = match self.stream.read(&mut buf).await {
@@ -261,7 +263,8 @@ fn encode_connect_command(
     body
 }
 
-/// Parses a command message into its name, transaction ID and remaining values.
+/// Parses an RTMP command message into its name, transaction ID and remaining AMF0-encoded values. Returns
+/// `None` if it is not a valid command.
 fn parse_command(message: &RtmpMessage) -> Option<(&[u8], f64, &[u8])> {
     let command = match (message.kind, &message.body[..]) {
         (COMMAND_AMF0, body) => body,
@@ -285,7 +288,8 @@ pub(super) fn is_pong(message: &RtmpMessage) -> bool {
     message.kind == USER_CONTROL && message.body.starts_with(&PING_RESPONSE)
 }
 
-/// Returns whether the message is the `_result` or `_error` of this transaction.
+/// Returns whether `message` is the server's response (`_result` or `_error`) to the RTMP command with
+/// `transaction_id`.
 pub(super) fn is_response(message: &RtmpMessage, transaction_id: f64) -> bool {
     matches!(parse_command(message), Some((b"_result" | b"_error", response_id, _)) if response_id == transaction_id)
 }
@@ -314,7 +318,8 @@ fn parse_command_result(
     }
 }
 
-/// Builds the error for a command that the server rejected, with the server's reason and secrets redacted.
+/// Builds the probe failure for an RTMP command that the server rejected, with the reason from the response's
+/// AMF0-encoded `values` and with secrets redacted. `layer` names the protocol step that failed.
 fn rejection_error(
     layer: &'static str,
     command_name: &str,

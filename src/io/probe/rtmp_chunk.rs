@@ -136,7 +136,8 @@ impl ChunkDecoder {
         }))
     }
 
-    /// Finds or creates the chunk stream for `header`, applies the header to it, and returns its index.
+    /// Finds or creates the state of the RTMP chunk stream that `header` belongs to, updates its message type
+    /// and length from the header, and returns its index in `self.streams`.
     fn update_stream(&mut self, header: &ChunkHeader) -> Result<usize, &'static str> {
         let existing = self.streams.iter().position(|stream| stream.id == header.stream_id);
         let index = match (existing, header.message) {
@@ -190,12 +191,13 @@ fn parse_chunk_size(body: &[u8]) -> Result<usize, &'static str> {
     }
 }
 
-/// Encodes a message as chunks of the default size. `chunk_stream_id` must be in 2..=63.
+/// Encodes an RTMP message of type `kind` as chunks of the default size. `chunk_stream_id` must be in 2..=63.
 pub(super) fn encode_message(chunk_stream_id: u8, kind: u8, message_stream_id: u32, body: &[u8]) -> Vec<u8> {
     encode_timestamped_message(0, chunk_stream_id, kind, message_stream_id, body)
 }
 
-/// Like [`encode_message`], but with a timestamp, which must be below [`EXTENDED_TIMESTAMP`].
+/// Encodes an RTMP message of type `kind` as chunks, like [`encode_message`], but with a timestamp, which
+/// must be below [`EXTENDED_TIMESTAMP`].
 pub(super) fn encode_timestamped_message(
     timestamp_ms: u32,
     chunk_stream_id: u8,

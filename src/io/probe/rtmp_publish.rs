@@ -81,10 +81,10 @@ pub(super) async fn publish_stream<S: AsyncRead + AsyncWrite + Unpin + Send + 's
     Ok(())
 }
 
-/// Confirms that a server that ignores pings has accepted the stream, then ends the stream.
-///
-/// Most such servers respond to a command. One that does not must keep the connection open for longer than it
-/// would delay a rejection, and close it promptly once the stream ends.
+/// Confirms that an RTMP server that ignores pings has accepted the published test stream, then ends the
+/// stream by sending `end_commands`. Most such servers confirm by responding to a command. One that does not
+/// must keep the connection open for longer than it would delay a rejection, and close it promptly once the
+/// stream ends.
 async fn confirm_without_ping<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
     mut session: RtmpSession<S>,
     end_commands: Vec<u8>,
@@ -119,7 +119,8 @@ fn stream_not_read_error(deadline: &ProbeDeadline) -> ProbeError {
     ProbeError::at_layer(LAYER, format!("server accepted the stream but did not read it {deadline}"))
 }
 
-/// Reads from a started stream until an expected message arrives. Treats a close as a rejection.
+/// Reads RTMP messages, after publishing has started, until one satisfies `is_expected`. Fails if the server
+/// rejects the stream or closes the connection, which counts as a rejection.
 async fn expect_message<S: AsyncRead + AsyncWrite + Unpin>(
     session: &mut RtmpSession<S>,
     is_expected: impl Fn(&RtmpMessage) -> bool,
@@ -169,7 +170,8 @@ async fn start_publishing<S: AsyncRead + AsyncWrite + Unpin>(
     }
 }
 
-/// Ends the stream and waits until the server confirms it or closes the connection.
+/// Ends the published RTMP test stream by sending `end_commands`, and waits until the server confirms it or
+/// closes the connection.
 async fn finish_stream<S: AsyncRead + AsyncWrite + Unpin>(
     session: &mut RtmpSession<S>,
     end_commands: &[u8],
@@ -181,8 +183,8 @@ async fn finish_stream<S: AsyncRead + AsyncWrite + Unpin>(
     read_until(session, is_unpublished).await.map(drop)
 }
 
-/// Reads until an expected message arrives. Returns `false` if the server closes the connection first, and
-/// fails if it rejects `publish`.
+/// Reads RTMP messages until one satisfies `is_expected`. Returns `false` if the server closes the connection
+/// first, and fails if it rejects the `publish` command.
 async fn read_until<S: AsyncRead + AsyncWrite + Unpin>(
     session: &mut RtmpSession<S>,
     is_expected: impl Fn(&RtmpMessage) -> bool,
@@ -204,7 +206,7 @@ async fn read_until<S: AsyncRead + AsyncWrite + Unpin>(
     Err(ProbeError::at_layer(LAYER, "no response after reading 64 KiB"))
 }
 
-/// Encodes the command `name` with the stream name as its only argument.
+/// Encodes the RTMP command `name` with `stream_name` as its only argument.
 fn encode_stream_command(name: &str, transaction_id: f64, stream_name: &str) -> Vec<u8> {
     let mut body = begin_command(name, transaction_id);
     body.push(NULL);

@@ -204,7 +204,8 @@ impl ProbeRunner {
         now.time
     }
 
-    /// Advances the scheduler to the current time, and records how late the prober woke up.
+    /// Advances the health probe scheduler to the current time, and returns the actions that are now due,
+    /// such as starting probes. Also records how late the timer fired.
     fn handle_timer(&mut self) -> PendingWork {
         let (mut work, now) = (PendingWork::default(), self.record_heartbeat());
         let due = self.scheduler.next_wakeup().unwrap_or(now);
@@ -342,7 +343,8 @@ impl ProbeRunner {
     }
 }
 
-/// Sends a message, or drops it if the channel is full.
+/// Sends `message` from the health prober to `publisher` without blocking, or drops it if the channel is
+/// full. Fails only if the channel is closed.
 fn send_best_effort(
     publisher: &mpsc::Sender<ProberMessage>,
     message: ProberMessage,

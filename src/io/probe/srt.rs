@@ -200,6 +200,8 @@ struct SrtShutdownGuard {
 }
 
 impl Drop for SrtShutdownGuard {
+    /// Closes the probe's SRT connection in a background task, by sending a shutdown packet if the listener
+    /// accepted the handshake. Waits briefly for a late acceptance if no reply has arrived.
     fn drop(&mut self) {
         let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
         let (udp_socket, socket_id, received_reply) = (self.udp_socket.clone(), self.socket_id, self.reply);
@@ -263,8 +265,8 @@ fn build_handshake(
     bytes
 }
 
-/// Builds the header of a control packet with this type and destination socket ID. Its timestamp is 0, the
-/// start of the connection.
+/// Builds the header of an SRT control packet of type `kind` for the destination socket `socket_id`. Its
+/// timestamp is 0, the start of the connection.
 pub(super) fn build_control_header(kind: u16, socket_id: u32) -> Vec<u8> {
     let mut bytes = kind.to_be_bytes().to_vec();
     bytes.extend([0; 10]);

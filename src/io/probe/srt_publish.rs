@@ -61,8 +61,8 @@ enum SrtControlPacket {
 }
 
 impl SrtSender<'_> {
-    /// Sends the test frames, and confirms that the listener keeps the stream open and its application reads
-    /// from it.
+    /// Publishes a short test video over SRT, and confirms that the listener keeps the stream open and, if
+    /// the deadline allows, that the media server behind it reads the data.
     pub(super) async fn publish(&self, deadline: &ProbeDeadline) -> Result<(), ProbeError> {
         let free_space = self.send_and_await_ack(0, test_frame::build_transport_stream(), deadline).await?;
         let hold_time = deadline.stream_hold_time();

@@ -29,8 +29,9 @@ pub(super) fn redacted_first_line(
     redact_query_strings(&line).split(' ').map(redact_userinfo).collect::<Vec<_>>().join(" ")
 }
 
-/// Returns an argument and the parts of it that a program may print separately: the value in `--name=value`,
-/// `user:password`, `Header: Scheme value` and `-pvalue`. Option names are not secrets.
+/// Returns the parts of a command-line argument that may be secrets, for redaction from the command's error
+/// output: the argument, and the value in `--name=value`, `user:password`, `Header: Scheme value` and
+/// `-pvalue`, which a program may print separately. Option names are not secrets.
 fn secret_candidates(argument: &str) -> Vec<&str> {
     let is_name = |text: &str| text.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c));
     let value = argument.split_once(['=', ':']).filter(|(name, _)| is_name(name));

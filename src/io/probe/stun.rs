@@ -30,7 +30,8 @@ pub(super) async fn probe_stun(address: SocketAddr, deadline: &ProbeDeadline) ->
     socket.send_request(LAYER, &request, deadline, |bytes| validate_response(bytes, &transaction_id)).await?
 }
 
-/// Validates a Binding response. Returns `None` if the datagram is not a response to this transaction.
+/// Checks that `bytes` is a successful STUN Binding response with a valid mapped address. Returns `None` if
+/// the datagram is not a response to `transaction_id`.
 fn validate_response(bytes: &[u8], transaction_id: &StunTransactionId) -> Option<Result<(), ProbeError>> {
     let (header, rest) = bytes.split_first_chunk::<HEADER_LEN>()?;
     let kind = u16::from_be_bytes([header[0], header[1]]);

@@ -128,6 +128,8 @@ impl InFlightEcho<'_> {
 }
 
 impl Drop for InFlightEcho<'_> {
+    /// Records in the packet loss window whether this ICMP echo got a reply, unless the echo was discarded or
+    /// a pause of this process may have caused the loss.
     fn drop(&mut self) {
         let may_be_stall =
             || self.target_state.stall_clock.may_have_caused(ProbeFailureKind::Error, self.sent_at);

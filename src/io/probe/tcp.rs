@@ -61,7 +61,8 @@ fn create_socket(address: SocketAddr) -> io::Result<TcpSocket> {
     Ok(socket)
 }
 
-/// Connects `socket` to `address`. A failure to create the socket is a local error.
+/// Connects a probe's TCP `socket` to `address`. If the socket could not be created, the error blames this
+/// server rather than the probed node.
 async fn connect_socket(socket: io::Result<TcpSocket>, address: SocketAddr) -> Result<TcpStream, ProbeError> {
     let socket =
         socket.map_err(|error| ProbeError::Local(format!("cannot create a TCP socket: {error}").into()))?;
@@ -73,7 +74,8 @@ async fn connect_socket(socket: io::Result<TcpSocket>, address: SocketAddr) -> R
     }
 }
 
-/// Classifies an error from connecting or sending to `address` as a target failure or a local error.
+/// Converts an error from connecting or sending to `address` into a probe error that blames either the probed
+/// node or this server (for example, for a missing route or running out of file descriptors).
 pub(super) fn classify_socket_error(error: &io::Error, address: SocketAddr) -> ProbeError {
     let message = || format!("{address}: {error}").into();
     let is_unsent = match error.raw_os_error() {

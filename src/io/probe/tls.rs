@@ -31,7 +31,8 @@ pub(super) type TlsConfigResult = Result<SharedTlsConfig, Arc<str>>;
 /// A valid TLS configuration.
 pub(super) type SharedTlsConfig = Arc<ClientConfig>;
 
-/// Builds a check's TLS configuration, which offers `protocols` through ALPN (RFC 7301).
+/// Builds the TLS client configuration for a health check's probes, which offers `protocols` through ALPN
+/// (RFC 7301). `identity` is the client certificate to present, if any.
 pub(super) fn build_config(
     tls_check: &CheckTlsConfig,
     identity: Option<&ClientIdentity>,
@@ -144,7 +145,7 @@ pub(super) async fn handshake(
     Ok(stream)
 }
 
-/// Describes a failed handshake, and adds a hint where the rustls message does not suggest a fix.
+/// Describes a probe's failed TLS handshake, and adds a hint where the rustls message does not suggest a fix.
 fn describe_handshake_error(error: &io::Error) -> String {
     let hint = match downcast_rustls_error(error) {
         Some(Error::InvalidCertificate(CertificateError::Other(_))) => {

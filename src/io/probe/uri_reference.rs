@@ -23,8 +23,9 @@ pub(super) struct DocumentOrigin<'s> {
     pub(super) address: SocketAddr,
 }
 
-/// Resolves `reference` to a percent-encoded path and query. `base` is the path and query of the document
-/// that contains the reference.
+/// Resolves a URI `reference`, such as a redirect or an HLS playlist entry, to a percent-encoded path and
+/// query on the probed server `origin`. `base` is the path and query of the document that contains the
+/// reference.
 ///
 /// # Errors
 /// Returns the reason why a probe cannot follow the reference.

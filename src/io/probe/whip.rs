@@ -138,6 +138,8 @@ struct WhipSessionGuard {
 }
 
 impl Drop for WhipSessionGuard {
+    /// Ends the probe's WHIP (WebRTC ingest) session by sending an HTTP `DELETE` in a background task,
+    /// ignoring errors.
     fn drop(&mut self) {
         let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
         let (origin, path, headers) =

@@ -227,8 +227,8 @@ pub fn repair_key(state_dir: &Path, corrupt_name: &str, bundle: &DnssecKeyBundle
     write_key_bundle(state_dir, bundle)
 }
 
-/// Writes a key received from another server, and sets the private file's modification time to
-/// [`DnssecKeyBundle::changed_ms`].
+/// Writes the files of a DNSSEC key received from another server to the state directory, and sets the private
+/// file's modification time to [`DnssecKeyBundle::changed_ms`].
 fn write_key_bundle(state_dir: &Path, bundle: &DnssecKeyBundle) -> Result<(), String> {
     let (origin, key, times) = bundle.parse()?;
     let path = state_dir.join(KEYS_DIR).join(format!("{}.private", file_stem(&origin, key.public_key())));

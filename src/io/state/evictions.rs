@@ -9,12 +9,14 @@ use steerdns_core::observability::eviction::claim::{EvictionClaim, EvictionClaim
 /// The file that stores the evictions of nodes that are still out of rotation.
 pub const EVICTIONS_FILE: &str = "evictions.json";
 
-/// Saves this nameserver's eviction claims.
+/// Saves this nameserver's eviction claims: records of the hooks that have been started to disconnect clients
+/// from drained or failed nodes. They keep a restarted server from running a hook again.
 pub fn write_evictions(directory: &Path, claims: &EvictionClaims) -> io::Result<()> {
     write_json(directory, EVICTIONS_FILE, &claims.iter().collect::<Vec<_>>())
 }
 
-/// Reads the eviction claims of the previous run. There are none if the file does not exist.
+/// Reads the previous run's eviction claims: records of the hooks that have been started to disconnect
+/// clients from drained or failed nodes, which must not run again. There are none if the file does not exist.
 ///
 /// # Errors
 /// Returns a message if the file is unusable.

@@ -38,8 +38,9 @@ pub struct StoredFleetState {
     pub upgraded: BTreeSet<Arc<str>>,
 }
 
-/// Reads what this fleet server saved in its previous run: the other servers, and the keys and highest
-/// timestamp of the values that it gossiped. The result is empty if the file does not exist.
+/// Reads what this server saved in its previous run about its fleet (the group of cooperating nameservers):
+/// the other servers, and the keys and highest timestamp of the values that it gossiped to them. The result
+/// is empty if the file does not exist.
 ///
 /// # Errors
 /// Returns a message if the file is unusable.
@@ -52,8 +53,8 @@ pub fn read_fleet_state(directory: &Path) -> Result<StoredFleetState, String> {
     )
 }
 
-/// Saves what this fleet server needs in its next run: the other servers, and the keys and highest timestamp
-/// of the values that it gossiped.
+/// Saves what this server needs in its next run to rejoin its fleet (the group of cooperating nameservers):
+/// the other servers, and the keys and highest timestamp of the values that it gossiped to them.
 pub fn write_fleet_state(directory: &Path, state: &StoredFleetState) -> io::Result<()> {
     write_json(directory, FLEET_STATE_FILE, state)
 }

@@ -112,9 +112,9 @@ struct HistoryEntryHeader<'l> {
     kind: &'l str,
 }
 
-/// Reads a page of the lines that a report on `period` needs from the history in `directory`. `cursor` is 0
-/// or the [`next`](HistoryPage::next) of the previous page. The page ends before the line that would make it
-/// exceed `max_bytes`.
+/// Reads one page of the event history in `directory`: the JSON lines that an outage report on `period`
+/// needs. `cursor` is 0 or the [`next`](HistoryPage::next) of the previous page. The page ends before the
+/// line that would make it exceed `max_bytes`.
 ///
 /// # Errors
 /// Returns a message if the history cannot be read.

@@ -184,9 +184,9 @@ impl JournalReplay {
         true
     }
 
-    /// Completes the replay of the dynamic record journal into `stored`: imports changes in the legacy
-    /// format, and restores the identity under which this server numbers its changes. An incomplete last
-    /// batch of changes is applied only if there are `corrupt_lines`.
+    /// Completes the replay of the journal of dynamic DNS record changes into `stored`: imports changes in an
+    /// older release's format, and restores the generator of unique IDs for this server's changes. An
+    /// incomplete last batch of changes is applied only if there are `corrupt_lines`.
     fn finish(self, stored: &mut StoredJournal, corrupt_lines: &[usize]) {
         let incomplete = self.decoder.into_incomplete();
         stored.is_torn |= !incomplete.is_empty();

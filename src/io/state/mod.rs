@@ -122,8 +122,8 @@ fn write_json(directory: &Path, name: &str, content: &impl Serialize) -> io::Res
     write_atomically(directory, name, (serde_json::to_string_pretty(content)? + "\n").as_bytes())
 }
 
-/// Rejects any format version other than [`FORMAT_VERSION`]. `content_name` describes the file in the error
-/// message.
+/// Rejects a state file whose format `version` is not [`FORMAT_VERSION`]. `content_name` describes the file
+/// in the error message.
 fn check_version(content_name: &str, version: u32) -> Result<(), String> {
     if version == FORMAT_VERSION {
         Ok(())

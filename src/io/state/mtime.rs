@@ -32,8 +32,9 @@ pub fn latest_mtime(directory: &Path) -> Option<Duration> {
     list_mtimes(directory).map(|(_, mtime)| mtime).max()
 }
 
-/// Records the Unix time `now` as the clock file's modification time. Files dated in the future, left by a
-/// clock that was ahead, are reset to `now`.
+/// Records that the server was running at Unix time `now`, as the modification time of the empty file `clock`
+/// in the state `directory`. Files dated in the future, left by a system clock that was ahead, are reset to
+/// `now`.
 ///
 /// # Errors
 /// Fails if the directory is not writable.

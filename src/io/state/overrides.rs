@@ -122,8 +122,8 @@ pub fn read_overrides(
     (overrides, errors)
 }
 
-/// Parses one stored override and converts its Unix times to instants. `now` and `instant` must be the same
-/// point in time.
+/// Parses one saved operator override (`drain`, `down` or `up` for a set of nodes) and converts its Unix
+/// times to monotonic instants. `now` and `instant` must be the same point in time.
 fn parse_override(row: Value, now: SystemTime, instant: Instant) -> Result<OverrideEntry, String> {
     let row: OverrideRow = serde_json::from_value(row).map_err(|error| error.to_string())?;
     let clock = wall_clock(now, instant);

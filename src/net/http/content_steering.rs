@@ -163,9 +163,10 @@ struct PlayerReport<'a> {
     is_starting_on_base: bool,
 }
 
-/// Parses from a Content Steering request's query parameters which clusters (pathways) a video player has
-/// used and is playing from. A player without `RELOAD-URI` is assumed to have last polled at
-/// `assumed_last_request` (Unix seconds), and to be playing if it uses a pathway other than its playlist's.
+/// Parses from an HLS or DASH Content Steering request which pathways (clusters or nodes) a video player has
+/// used and is playing from. A player that is not following our `RELOAD-URI` is assumed to have last polled
+/// at `assumed_last_request` (Unix seconds), and to be playing if it reports a pathway other than the one in
+/// its playlist.
 fn parse_player_report<'a>(
     request: &'a HttpRequestInfo,
     inventory: &Inventory,
@@ -194,8 +195,9 @@ fn parse_player_report<'a>(
     PlayerReport { base, used, current, is_starting_on_base }
 }
 
-/// Returns whether `id` is exactly the ID of a cluster or node. A playlist's own pathway, such as `cdn.fra`,
-/// may only look like that of a removed node.
+/// Returns whether the Content Steering pathway `id` is exactly the ID of a configured cluster or node. An ID
+/// that a playlist defines itself, such as `cdn.fra`, may only look like that of a removed node, and does not
+/// count.
 fn is_known_pathway(inventory: &Inventory, id: &str) -> bool {
     Pathway::parse(inventory, id).is_some_and(|pathway| pathway.id(inventory) == id)
 }
@@ -205,9 +207,10 @@ fn parse_time_param(request: &HttpRequestInfo, key: &str) -> Option<u64> {
     request.param(key)?.parse().ok()
 }
 
-/// Builds the query string of a Content Steering manifest's `RELOAD-URI`: the playlist's pathway ID `base`,
-/// the time of this request, and when the next is due. Parameters of the current `query` that neither this
-/// server nor the player's engine adds are copied byte for byte, because a proxy may have signed them.
+/// Builds the query string of a Content Steering manifest's `RELOAD-URI`, which the video player polls next.
+/// It holds the playlist's pathway ID `base`, the time of this request, and when the next is due. Parameters
+/// of the current `query` that neither this server nor the player adds are copied byte for byte, because a
+/// proxy may have signed them.
 fn build_reload_query(query: &str, base: &str, unix_secs: u64, ttl_secs: u32) -> String {
     let is_passthrough = |pair: &&str| {
         let key = form_urlencoded::parse(pair.as_bytes()).next().map(|(key, _)| key).unwrap_or_default();
@@ -261,9 +264,10 @@ fn build_priority_and_clones(
     (priority, clones)
 }
 
-/// Returns the TTL for a Content Steering manifest: `ttl_secs`, extended by more each time for a player that
-/// reloads well before `due` (Unix seconds). If `due` is further away than the maximum TTL, a clock was
-/// wrong, and no backoff applies.
+/// Returns the TTL for a Content Steering manifest, slowing down video players that poll too often. That is
+/// `ttl_secs`, plus the time until `due` (the Unix time of the expected poll) if the player is more than half
+/// a TTL early, up to a maximum. If `due` is further away than the maximum TTL, a clock was wrong, and no
+/// backoff applies.
 fn apply_polling_backoff(ttl_secs: u32, due: Option<u64>, unix_secs: u64) -> u32 {
     let early_secs = due.map_or(0, |due| due.saturating_sub(unix_secs));
     let early_secs =

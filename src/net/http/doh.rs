@@ -35,8 +35,8 @@ pub(super) async fn handle_get(context: &HttpConnectionContext, request: &HttpRe
     }
 }
 
-/// Answers the DNS query in the request body. Drops the rest of the request first, since the body may be slow
-/// to arrive.
+/// Answers a DNS over HTTPS `POST` request, whose body is the wire-format query. Drops the rest of the
+/// request first, since the body may be slow to arrive.
 pub(super) async fn handle_post(
     context: &HttpConnectionContext,
     client: RequestClient,

@@ -99,6 +99,7 @@ pub(crate) struct HttpConnectionContext {
 struct LocalExecutor;
 
 impl<F: Future<Output = ()> + 'static> Executor<F> for LocalExecutor {
+    /// Spawns one of hyper's background futures on the current thread, so that it need not be `Send`.
     fn execute(&self, task: F) {
         spawn_local(task);
     }

@@ -99,7 +99,8 @@ impl PlayerStats {
         window.1.accumulate(sample);
     }
 
-    /// Returns the totals of the last 5 to 10 minutes before `unix_secs`, by cluster and country.
+    /// Returns the number of reports and the summed throughput that video players sent in the last 5 to 10
+    /// minutes before `unix_secs`, by cluster name and player country (if known).
     pub fn recent_totals(&self, unix_secs: u64) -> Vec<(Arc<str>, Option<Country>, PlayerTotals)> {
         let current_window = unix_secs / WINDOW_SECS;
         let series = lock_ignore_poison(&self.series);

@@ -151,6 +151,8 @@ impl DeferredReplySender {
 }
 
 impl Drop for DeferredReplySender {
+    /// Passes the response to a deferred query to its TCP or TLS connection, or `None` if no response was
+    /// set.
     fn drop(&mut self) {
         // An error means that the connection has closed.
         let _ = self.tx.try_send(self.response.take());

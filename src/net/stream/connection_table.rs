@@ -144,6 +144,7 @@ impl ConnectionSlot {
 }
 
 impl Drop for ConnectionSlot {
+    /// Removes the connection from the table of open connections, and counts it as closed.
     fn drop(&mut self) {
         self.table.borrow_mut().remove(self.id);
         self.counters.closed.increment();

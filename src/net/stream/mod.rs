@@ -60,6 +60,8 @@ pub struct ConnectionLimits {
 }
 
 impl Default for ConnectionLimits {
+    /// Allows 1,000 connections, 100 per client, with 10-second idle and write timeouts and 2 seconds to
+    /// drain at shutdown.
     fn default() -> ConnectionLimits {
         ConnectionLimits {
             max_connections: 1000,

@@ -33,7 +33,8 @@ enum ResponderOutcome {
 }
 
 impl ThreadResponder {
-    /// Allocates one thread's input and output buffers, and starts its cached clock.
+    /// Creates the state with which one thread answers DNS queries for all of its connections: allocates the
+    /// shared input and output buffers, and starts a cached clock.
     pub(crate) fn new(handler: HandlerContext, worker: Worker) -> ThreadResponder {
         let input = vec![0; PREFIX_LEN + MAX_MESSAGE_LEN + READ_CHUNK_LEN].into();
         let output = vec![0; FLUSH_THRESHOLD + PREFIX_LEN + MAX_MESSAGE_LEN].into();

@@ -204,15 +204,15 @@ impl<const BUFFER: usize> MmsgBatch<BUFFER> {
         }
     }
 
-    /// Returns a pointer to header `index`, which must be less than `BATCH_SIZE`.
+    /// Returns a pointer to the `mmsghdr` of datagram `index`, which must be less than `BATCH_SIZE`.
     #[inline]
     unsafe fn header_ptr(&self, index: usize) -> *mut mmsghdr {
         // SAFETY: the caller guarantees that the index is within the array.
         unsafe { (&raw mut (*self.memory).headers).cast::<mmsghdr>().add(index) }
     }
 
-    /// Returns the sender's address from `header`, or `None` if the source port is 0 (unreachable) or equals
-    /// our own.
+    /// Returns the sender's IP address from a received datagram's `header`, or `None` if it must not get a
+    /// response because the source port is 0 (unreachable) or equals our own.
     #[inline]
     unsafe fn sender_ip(&self, header: *const mmsghdr) -> Option<IpAddr> {
         // SAFETY: `msg_name` points to a slot's `peer`, which is aligned for both sockaddr types and as large
@@ -233,6 +233,8 @@ impl<const BUFFER: usize> MmsgBatch<BUFFER> {
 }
 
 impl<const BUFFER: usize> DatagramBatch for MmsgBatch<BUFFER> {
+    /// Returns the sender, length and whole buffer of received datagram `index`. Returns `None` if the
+    /// datagram was truncated, or its sender must not get a response.
     #[inline]
     fn query_mut(&mut self, index: usize) -> Option<(IpAddr, usize, &mut [u8])> {
         assert!(index < self.received);
@@ -249,6 +251,8 @@ impl<const BUFFER: usize> DatagramBatch for MmsgBatch<BUFFER> {
         }
     }
 
+    /// Marks the first `len` bytes of datagram `index`'s buffer as a response to send, and moves it next to
+    /// the earlier responses for `sendmmsg`.
     #[inline]
     fn commit_response(&mut self, index: usize, len: usize) {
         assert!(index < self.received && self.response_count <= index && len <= BUFFER);
@@ -262,6 +266,7 @@ impl<const BUFFER: usize> DatagramBatch for MmsgBatch<BUFFER> {
         self.response_count += 1;
     }
 
+    /// Copies `bytes` to the start of datagram `index`'s buffer, overwriting the query.
     fn write_buffer(&mut self, index: usize, bytes: &[u8]) {
         assert!(index < self.received && bytes.len() <= BUFFER);
         // SAFETY: as in `query_mut`.
@@ -271,6 +276,8 @@ impl<const BUFFER: usize> DatagramBatch for MmsgBatch<BUFFER> {
         buffer.0[..bytes.len()].copy_from_slice(bytes);
     }
 
+    /// Returns the client and server addresses of received datagram `index`, or `None` if its sender must not
+    /// get a response.
     fn endpoints(&self, index: usize) -> Option<ExchangeEndpoints> {
         let peer = self.peer_address(index)?;
         // SAFETY: the kernel filled this header and wrote `msg_controllen` bytes of control data, or none if
@@ -281,6 +288,8 @@ impl<const BUFFER: usize> DatagramBatch for MmsgBatch<BUFFER> {
         Some(ExchangeEndpoints { peer, local, transport: Transport::Udp })
     }
 
+    /// Returns the `sendmsg` control message that sends a response from the address to which datagram `index`
+    /// was sent. It is empty if the socket has only one address.
     fn control_message(&self, index: usize) -> Box<[u8]> {
         assert!(index < self.received);
         if self.control_len == 0 {
@@ -299,6 +308,7 @@ impl<const BUFFER: usize> DatagramBatch for MmsgBatch<BUFFER> {
 }
 
 impl<const BUFFER: usize> Drop for MmsgBatch<BUFFER> {
+    /// Frees the batch's message headers and buffers.
     fn drop(&mut self) {
         // SAFETY: the pointer is from `Box::into_raw` in `new`, has the same layout, and is not used after
         // this.

@@ -199,8 +199,9 @@ impl XdpAttachment {
         ))
     }
 
-    /// Picks up changes to the MTU and the machine's addresses. After an error, XDP can no longer respond
-    /// correctly, and `self` must be dropped.
+    /// Updates the attached XDP program for changes to the interface's MTU and the machine's IP addresses.
+    /// After an error, such as a removed interface, XDP can no longer respond correctly, and `self` must be
+    /// dropped.
     pub fn refresh(&mut self) -> Result<(), XdpError> {
         let current = match XdpInterface::lookup(&self.interface.name) {
             Ok(current) if current.index == self.interface.index => current,
@@ -220,6 +221,7 @@ impl XdpAttachment {
 }
 
 impl Drop for XdpAttachment {
+    /// Detaches the XDP program from the interface, then signals that to the threads that serve its queues.
     fn drop(&mut self) {
         // In this order, so that the threads answer everything that the filter has redirected.
         self.bpf_link = None;

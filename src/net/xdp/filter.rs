@@ -120,7 +120,8 @@ pub(super) fn assemble_filter(
     program.finish()
 }
 
-/// Returns the value that a 16-bit load yields when `value` is stored in a frame in network byte order.
+/// Converts `value` to network byte order as an eBPF immediate, for comparison with a 16-bit field that is
+/// loaded from a packet.
 fn to_network_order(value: u16) -> i32 {
     value.to_be().into()
 }
@@ -204,7 +205,8 @@ impl BpfAssembler {
         self.emit_pass_if(JNE_IMM, VALUE, 0, value);
     }
 
-    /// Emits code that copies a field of `size` from the frame into the map key on the stack.
+    /// Emits eBPF code that copies the field at `frame_offset` in the packet to `key_offset` in the BPF map
+    /// lookup key on the stack. `size` is the eBPF size modifier for the field's width.
     fn emit_copy_to_key(&mut self, size: u8, frame_offset: i16, key_offset: i16) {
         self.emit(LOAD | size, VALUE, FRAME, frame_offset, 0);
         self.emit(STORE | size, STACK, VALUE, KEY_OFFSET + key_offset, 0);

@@ -46,7 +46,8 @@ impl XdpInterface {
         Ok(XdpInterface { name: name.into(), queue_count: device.rx_queue_count(), index, mac, mtu })
     }
 
-    /// Returns how many bytes of memory the sockets of all queues lock.
+    /// Returns how many bytes of locked memory the AF_XDP sockets for all of the interface's receive queues
+    /// need.
     pub fn locked_bytes(&self) -> u64 {
         u64::from(self.queue_count) * UMEM_SIZE as u64
     }

@@ -69,7 +69,8 @@ impl ServerBackend {
         ServerBackend { context, handle, world_map, addresses, allowed_hosts, authenticator }
     }
 
-    /// Passes a change request to its handler.
+    /// Executes an operator's change request (such as a reload, node override, record change, rollback or
+    /// failover drill) by calling the handler for its kind.
     async fn dispatch_change(
         &self,
         request: ChangeRequest,

@@ -91,7 +91,8 @@ pub(crate) struct AlertInputs {
 
 impl AlertInputs {
     /// Collects what alerting needs from a newly activated configuration: the alert settings, GeoIP
-    /// databases, unusable files and failed expectations.
+    /// databases, unusable files and failed expectations (the operator's assertions about how clients are
+    /// routed).
     pub(crate) fn from_config(loaded: &LoadedConfig) -> AlertInputs {
         AlertInputs {
             config: loaded.alerts.clone(),
@@ -272,7 +273,8 @@ async fn run_alerting(
     });
 }
 
-/// Collects the alert conditions of this server itself, which do not depend on node health.
+/// Collects the alert conditions of this server itself, which do not depend on node health, such as a
+/// rejected reload, lagging health checks or outdated GeoIP databases. `now` is Unix time.
 fn collect_server_conditions(
     snapshot_cell: &SnapshotCell,
     stats: &ServerStats,

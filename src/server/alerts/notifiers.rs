@@ -40,8 +40,9 @@ impl NotifierSet {
         }
     }
 
-    /// Starts and stops notifiers to match the configured receivers. An unchanged receiver keeps running, and
-    /// a changed one keeps its queue.
+    /// Starts and stops the alert delivery tasks to match the configured alert receivers (such as webhooks
+    /// and email). The task of an unchanged receiver keeps running, and a changed one is restarted but keeps
+    /// its queue.
     pub(crate) fn reconfigure(&mut self, inputs: &AlertInputs) {
         let receivers = inputs.config.receivers.values();
         let wanted =
@@ -90,7 +91,8 @@ impl NotifierSet {
         }
     }
 
-    /// Requeues the notifications that were still undelivered when the server restarted.
+    /// Requeues the alert notifications that were still undelivered when the server restarted. `undelivered`
+    /// has them by destination name.
     pub(crate) fn requeue_undelivered(&self, undelivered: BTreeMap<Arc<str>, Vec<Arc<Notification>>>) {
         for (name, notifications) in undelivered {
             if let Some(running) = self.notifiers.get(&name) {
@@ -102,7 +104,8 @@ impl NotifierSet {
         }
     }
 
-    /// Queues a notification for every receiver that subscribes to it.
+    /// Queues an alert notification for every alert receiver (such as a webhook or email) that subscribes to
+    /// it.
     pub(crate) fn broadcast(&self, notification: Arc<Notification>) {
         for running in self.notifiers.values() {
             if running.notifier.receiver.accepts_notification(&notification) {
@@ -111,7 +114,8 @@ impl NotifierSet {
         }
     }
 
-    /// Returns the names of the notifiers whose receivers subscribe to `notification`.
+    /// Returns the names of the alert destinations (such as a webhook or one email recipient) that subscribe
+    /// to `notification`.
     pub(crate) fn subscribed_notifiers(&self, notification: &Notification) -> Vec<Arc<str>> {
         let subscribed = self
             .notifiers
@@ -120,22 +124,24 @@ impl NotifierSet {
         subscribed.map(|(name, _)| Arc::clone(name)).collect()
     }
 
-    /// Queues a notification for the named notifier only.
+    /// Queues an alert notification for the destination called `name` only, such as one webhook or email
+    /// recipient.
     pub(crate) fn send_to_notifier(&self, name: &str, notification: Arc<Notification>) {
         if let Some(running) = self.notifiers.get(name) {
             self.enqueue(running, notification);
         }
     }
 
-    /// Removes a notification that the named notifier has not delivered yet.
+    /// Removes an alert notification from the queue of the destination called `name`, if it has not been
+    /// delivered yet.
     pub(crate) fn cancel_pending(&self, name: &str, notification: &Arc<Notification>) {
         if let Some(running) = self.notifiers.get(name) {
             running.queue.remove(notification);
         }
     }
 
-    /// Adds a notification to a notifier's queue, and counts and logs any that are dropped because the queue
-    /// is full.
+    /// Adds an alert notification to the queue of the delivery task `running`, and counts and logs any
+    /// notifications that are dropped because the queue is full.
     fn enqueue(&self, running: &RunningNotifier, notification: Arc<Notification>) {
         let notifier = &running.notifier;
         for dropped in running.queue.push(notification) {
@@ -163,7 +169,7 @@ impl NotifierSet {
         });
     }
 
-    /// Returns the queued notifications by notifier name, omitting empty queues.
+    /// Returns the alert notifications that are still queued, by destination name, omitting empty queues.
     pub(crate) fn undelivered(&self) -> BTreeMap<Arc<str>, Vec<Arc<Notification>>> {
         let queued = self
             .notifiers
@@ -174,6 +180,7 @@ impl NotifierSet {
 }
 
 impl Drop for NotifierSet {
+    /// Aborts all alert delivery tasks.
     fn drop(&mut self) {
         self.notifiers.values().for_each(|running| running.task.abort());
     }

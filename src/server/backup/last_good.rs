@@ -131,7 +131,8 @@ fn read_config_lossy(config: &Path) -> String {
     read_file(config).map(|bytes| String::from_utf8_lossy(&bytes).into_owned()).unwrap_or_default()
 }
 
-/// Returns a hint that says where [`find_last_good`] looked, or `None` if steerdns.toml sets the state
+/// Returns a hint for an error message that names the state directories in which [`find_last_good`] looked
+/// for the last known good configuration. Returns `None` if the steerdns.toml at `config` sets the state
 /// directory explicitly.
 pub(crate) fn search_hint(config: &Path) -> Option<String> {
     let source = SourceFile { path: config.to_string_lossy().into(), text: read_config_lossy(config) };

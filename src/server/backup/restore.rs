@@ -451,7 +451,7 @@ struct CreatedPaths {
 }
 
 impl CreatedPaths {
-    /// Deletes the temporary files and the new directories.
+    /// Deletes the temporary files and the directories that a restore has created so far, ignoring errors.
     fn remove_all(&self) {
         self.files.iter().for_each(|path| _ = fs::remove_file(append_suffix(path, TEMP_SUFFIX)));
         self.directories.iter().rev().for_each(|path| _ = fs::remove_dir(path));

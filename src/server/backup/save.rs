@@ -129,7 +129,7 @@ impl FileCollector {
         Ok(())
     }
 
-    /// Reads and adds a file. Returns `false` if it does not exist.
+    /// Reads the file at `path` and adds it to the backup. Returns `false` if it does not exist.
     pub(super) fn add_file(&mut self, path: &Path) -> Result<bool, String> {
         let mut bytes = Vec::new();
         let read = File::open(path).and_then(|file| file.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes));
@@ -145,7 +145,7 @@ impl FileCollector {
         }
     }
 
-    /// Adds all files under `directory`, recursively.
+    /// Adds all files under `directory` to the backup, recursively.
     fn add_directory(&mut self, directory: &Path) -> Result<(), String> {
         let found = list_files_recursively(directory);
         let found = found.map_err(|error| format!("cannot read `{}`: {error}", directory.display()))?;

@@ -104,7 +104,8 @@ pub(crate) struct GitSyncHandle {
 }
 
 impl GitSyncHandle {
-    /// Sends a command. A rollback or shutdown interrupts a running git process.
+    /// Sends a command to the thread that syncs the configuration from git. A rollback or shutdown interrupts
+    /// a running git process.
     pub(crate) fn send(&self, command: GitSyncCommand) {
         match command {
             GitSyncCommand::Poll if self.poll_pending.swap(true, Ordering::Relaxed) => return,
@@ -190,7 +191,8 @@ impl GitSync {
         Some(git_sync)
     }
 
-    /// Creates the handle and the receiver for commands to this thread.
+    /// Creates the channel for sending commands (such as poll, rollback or shutdown) to the git sync thread.
+    /// Returns the sending handle and the thread's receiver.
     pub(crate) fn command_channel(&self) -> (GitSyncHandle, std_mpsc::Receiver<GitSyncCommand>) {
         let (commands, receiver) = std_mpsc::channel();
         let (interrupt, poll_pending) = (Arc::clone(&self.interrupt), Arc::clone(&self.poll_pending));
@@ -348,7 +350,8 @@ impl GitSync {
         }
     }
 
-    /// Applies the newest commit of the branch, or records and reports why it was rejected.
+    /// Activates `newest`, the latest commit of the configuration's git branch, or records and reports why it
+    /// was rejected.
     pub(crate) fn advance_to(&mut self, newest: &Arc<str>) -> Result<(), AdminError> {
         let ancestry_check =
             check_ancestry(&self.mirror, newest, &self.status.active_commit, self.git_limit());
@@ -389,9 +392,10 @@ impl GitSync {
         }
     }
 
-    /// Verifies, checks out and activates commit `id`, now and for the next start. `expectation_mode` says
-    /// whether a violated routing expectation rejects it. Returns any warnings about destructive changes and
-    /// about zones whose secondaries will not see the change.
+    /// Verifies, checks out and activates the configuration in git commit `id`, now and for the next start.
+    /// `expectation_mode` says whether to reject it if it violates an expectation (an operator's assertion
+    /// about how clients are routed). Returns any warnings about destructive changes and about zones whose
+    /// secondaries will not see the change.
     pub(crate) fn apply_commit(
         &mut self,
         id: &Arc<str>,
@@ -434,7 +438,8 @@ impl GitSync {
         Ok(stale_serials + &self.removal_notice)
     }
 
-    /// Records the active commit as good, and deletes working copies that are no longer needed for rollbacks.
+    /// Adds the active git commit to the persisted list of commits that loaded successfully, and deletes
+    /// working copies that are no longer needed for rollbacks.
     pub(crate) fn record_good_commit(&mut self) {
         let GitSyncState { good_commits: good, active_commit: active, .. } = &mut self.status;
         if active.is_empty() || good.first() == Some(active) {

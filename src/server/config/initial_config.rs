@@ -134,8 +134,9 @@ pub fn load_initial_config(config_path: &Path, loader: &ConfigLoadFn) -> Result<
     }
 }
 
-/// Returns what the configuration would remove, as diagnostics and as alert data, if that needs operator
-/// confirmation.
+/// Checks at startup whether `loaded` removes so many services or addresses, compared with the last accepted
+/// configuration, that an operator must confirm it. If so, returns the removals as diagnostics and as alert
+/// data.
 fn find_unconfirmed_removals(loaded: &LoadedConfig) -> Option<(Vec<Diagnostic>, LargeRemoval)> {
     let baseline = read_baseline(&loaded.server.state);
     let mut check = RemovalCheck::evaluate_at_startup(&baseline, loaded);

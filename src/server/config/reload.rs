@@ -128,8 +128,9 @@ impl ConfigReloader {
         }
     }
 
-    /// Returns the closure that loads, compiles and validates the configuration off the publishing task. It
-    /// receives the request through `request_rx`.
+    /// Returns the closure that loads, compiles and validates the configuration for `reload` on a background
+    /// thread, so that the task that publishes snapshots is not blocked. The closure receives ownership of
+    /// the request through `request_rx`.
     fn build_load_job(
         &self,
         reload: &ReloadJob,
@@ -217,8 +218,8 @@ impl ConfigReloader {
         }
     }
 
-    /// Passes a valid configuration to the publisher, or replies with the errors. Returns whether it was
-    /// accepted.
+    /// Handles the result of loading the configuration for a reload: activates a valid configuration through
+    /// `publisher`, or sends the errors to whoever requested the reload. Returns whether it was accepted.
     pub(crate) fn handle_load_result(
         &mut self,
         load_result: TrackedLoad,
@@ -267,7 +268,9 @@ impl ConfigReloader {
         is_accepted
     }
 
-    /// Hands a valid configuration to the publisher, updates the state that depends on it, and prepares the
+    /// Activates a reloaded, valid configuration by handing it to `publisher`, which builds the snapshots
+    /// that queries are answered from. Also updates the state that depends on the configuration, such as the
+    /// record of what is served that later reloads are checked against for mass removals, and prepares the
     /// operator's reply.
     fn activate_config(
         &mut self,

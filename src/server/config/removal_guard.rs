@@ -43,8 +43,9 @@ impl RemovalCheck {
         RemovalCheck::evaluate(baseline, &loaded.plan, || Arc::new(read_stored_records(&loaded.server.state)))
     }
 
-    /// Finds the services, addresses and records that `plan` would stop serving, compared with `baseline`,
-    /// the last accepted configuration. Calls `records` only if the plan serves dynamic records differently.
+    /// Finds the services, addresses and records that the new compiled configuration `plan` would stop
+    /// serving, compared with `baseline`, the last accepted configuration. Calls `records` to read the
+    /// dynamic records only if `plan` changes which of them a zone serves.
     pub(crate) fn evaluate(
         baseline: &StoredRemovalBaseline,
         plan: &Plan,

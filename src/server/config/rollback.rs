@@ -60,7 +60,8 @@ impl GitSync {
         })
     }
 
-    /// Returns the good commit that preceded the active one.
+    /// Returns the default commit for a rollback: the one that preceded the active commit among the git
+    /// commits that loaded successfully. Fails if there is none.
     fn previous_good_commit(&self) -> Result<Arc<str>, AdminError> {
         let GitSyncState { good_commits: good, active_commit: active, .. } = &self.status;
         let index = good.iter().position(|id| id == active);

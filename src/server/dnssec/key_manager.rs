@@ -73,7 +73,8 @@ impl KeyManager {
         }
     }
 
-    /// Adds zone signers to `plan`. Generates keys for each newly signed zone that has none; in a fleet,
+    /// Adds DNSSEC zone signers to the compiled configuration `plan`. `previous` is the snapshot being
+    /// served, if any. Generates keys for each newly signed zone that has none; in a fleet,
     /// `run_key_maintenance` does that later.
     ///
     /// # Errors
@@ -133,10 +134,10 @@ impl KeyManager {
         Ok(keys)
     }
 
-    /// Builds the signers for the zones of `plan`, and returns them with any key errors by zone.
-    ///
-    /// A zone that is signed in `previous` never gets new keys, because that would break the chain of trust.
-    /// While its keys are unusable, it keeps its previous signer.
+    /// Builds the DNSSEC signers for the zones of the compiled configuration `plan`, and returns them with
+    /// any key errors by zone. `may_generate` allows creating a zone's first keys. A zone that is signed in
+    /// `previous` never gets new keys, because that would break the chain of trust, and it keeps its previous
+    /// signer while its keys are unusable.
     fn build_signers(
         &self,
         plan: &Plan,
@@ -315,7 +316,8 @@ pub fn generate_zone_keys(
     Ok(keys)
 }
 
-/// Once per second, advances rollovers and publishes changed keys.
+/// Once per second, advances the DNSSEC key rollovers of the signed zones and puts changed keys into use.
+/// Also queries the parent zones for DS records when that is due.
 pub(crate) async fn run_key_maintenance(manager: KeyManager, context: ServerContext, fleet: FleetHandle) {
     let ServerContext { snapshot_cell, stats, requests, .. } = context;
     let mut tick = tokio::time::interval(KEY_CHECK_INTERVAL);

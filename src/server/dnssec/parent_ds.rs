@@ -114,8 +114,9 @@ impl ParentDsTracker {
             && !lock_ignore_poison(&self.responses).get(origin).is_some_and(is_fresh)
     }
 
-    /// Queries the parents of zones that are signed in `previous` but unsigned in `plan`. Returns an error
-    /// message for each zone that must stay signed.
+    /// Checks whether DNSSEC can safely be disabled for the zones that are signed in `previous` but unsigned
+    /// in the new configuration `plan`, by querying their parents for DS records. Returns an error message
+    /// for each zone that must stay signed.
     pub(crate) fn check_unsigning(
         self: &Arc<ParentDsTracker>,
         plan: &Plan,
@@ -136,7 +137,8 @@ impl ParentDsTracker {
         find_premature_unsigning(plan, &trusted, unix_now().as_secs())
     }
 
-    /// Discards the state of zones that the active plan does not sign, and persists the result.
+    /// Discards the stored DS record status of zones that the active configuration does not sign, and
+    /// persists the result.
     pub(crate) fn prune_unsigned_zones(&self, active_plan: &Plan) {
         let mut trusted = lock_ignore_poison(&self.trusted);
         let before = trusted.zones.len();
@@ -286,7 +288,8 @@ impl ParentDsTracker {
     }
 }
 
-/// Returns whether `plan` serves the zone without DNSSEC.
+/// Returns whether the compiled configuration `plan` serves the zone `origin` without DNSSEC. Returns `false`
+/// if it does not serve the zone at all.
 fn is_unsigned(plan: &Plan, origin: &Name) -> bool {
     plan.apexes.get(origin).is_some_and(|zone| plan.served_zones[*zone as usize].dnssec.is_none())
 }
@@ -298,8 +301,9 @@ fn is_ds_in_effect(until: Option<&Option<u64>>, now: u64) -> bool {
     until.is_some_and(|until| until.is_none_or(|until| until > now))
 }
 
-/// Returns an error message for each zone that `plan` serves unsigned although validators may still have its
-/// DS records.
+/// Returns an error message for each zone that the compiled configuration `plan` serves unsigned although
+/// validators may still have its DS records. `trusted` says, per zone, until when they may, and `now` is in
+/// Unix seconds.
 pub(crate) fn find_premature_unsigning(plan: &Plan, trusted: &ParentDsExpiry, now: u64) -> Vec<String> {
     let early = trusted
         .iter()

@@ -55,8 +55,9 @@ impl UpdateService {
     }
 }
 
-/// Returns the configured challenge name for the certificate name `text`, and the lifetime of challenges
-/// there.
+/// Finds the configured ACME DNS-01 challenge for the certificate name `text`, which may have a `*.` or
+/// `_acme-challenge.` prefix. Returns the owner name of its TXT records and how long a token stays published,
+/// or `None` if none is configured.
 fn find_challenge(snapshot: &Snapshot, text: &str) -> Option<(Name, Duration)> {
     let name = Name::parse(text.trim_start_matches("*."), Some(&Name::root())).ok()?;
     let prefixed = name.prepend_label(b"_acme-challenge");

@@ -167,8 +167,8 @@ pub(super) fn record_update_result(
     );
 }
 
-/// Returns the name that a client's rejections are counted under, which the client cannot choose freely: its
-/// token, its TSIG key for an UPDATE, or else its address.
+/// Returns the name that a client's rejected record changes are counted under for rate limiting, which the
+/// client cannot choose freely: its admin token, its TSIG key for an UPDATE, or else its address.
 fn client_key<'b>(actor: &'b AuditActor, request: &Value) -> &'b str {
     match &actor.token_name {
         Some(token) => token,

@@ -94,7 +94,8 @@ impl CommittedChange {
 }
 
 impl UpdateCommitter {
-    /// Starts the commit task on `runtime`. It runs until the runtime shuts down.
+    /// Starts the task on `runtime` that commits changes to dynamic records to the journal in `store`, and
+    /// returns the handle for submitting them. The task runs until the runtime shuts down.
     pub(crate) fn start(
         runtime: &Runtime,
         store: JournalStore,
@@ -108,7 +109,8 @@ impl UpdateCommitter {
         UpdateCommitter { jobs, journal, policy, auditor: Arc::new(UpdateAuditor::new(audit_log)) }
     }
 
-    /// Creates a committer that rejects all changes, as if it had shut down.
+    /// Creates a handle for committing changes to dynamic records that rejects every change, as if its commit
+    /// task had shut down.
     #[cfg(test)]
     pub(crate) fn new_stopped(audit_log: &Arc<AuditLog>) -> UpdateCommitter {
         UpdateCommitter {
@@ -141,7 +143,7 @@ impl UpdateCommitter {
         self.submit(ChangeSource::Legacy(writes)).await.ok()
     }
 
-    /// Writes changes from peers to the audit log, each with its author.
+    /// Writes the dynamic RRsets that fleet peers changed to the audit log, each with its author.
     pub(crate) async fn audit_remote_changes(self, changed: Vec<Arc<RrsetWrite>>) {
         for change in changed.chunk_by(|a, b| a.author == b.author) {
             let ChangeAuthor { who, server, .. } = &*change[0].author;

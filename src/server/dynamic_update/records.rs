@@ -73,9 +73,9 @@ impl RecordFilter {
         self.data.as_ref().is_none_or(|data| trim(data) == trim(&format_wire_rdata(rtype, rdata)))
     }
 
-    /// Lists the records in the dynamic RRsets `writes` that match the filter, sorted by name, type and
-    /// writer (the cluster, zone keys or ACME client that added them). `zones` and `plan` determine whether
-    /// each is served and steered.
+    /// Lists the records in the dynamic RRsets `writes` that match the filter, sorted by name, type and who
+    /// added them (a cluster, the zone's TSIG keys or an ACME client). `zones` and the compiled configuration
+    /// `plan` determine whether each record is served, and whether it is subject to traffic steering.
     pub fn matching_records(
         &self,
         writes: &[Arc<RrsetWrite>],
@@ -128,8 +128,8 @@ impl UpdateService {
         Ok(filter.matching_records(&writes, &snapshot.dynamic, &snapshot.plan))
     }
 
-    /// Deletes the dynamic records that match `query`, which must all come from one writer (a cluster, the
-    /// zone's TSIG keys, or ACME). Returns a message that describes the outcome.
+    /// Deletes the dynamic records that match `query`. They must all have been added by the same party: one
+    /// cluster, the zone's TSIG keys, or ACME. Returns a message that describes the outcome.
     pub(crate) async fn delete_records(
         &self,
         query: &RecordQuery,

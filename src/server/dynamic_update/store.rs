@@ -37,6 +37,8 @@ pub(crate) struct ReplicationPolicy {
 }
 
 impl Default for ReplicationPolicy {
+    /// Returns the policy that replicates changes record by record, and does not assume that the local
+    /// journal has all of the peers' changes yet.
     fn default() -> ReplicationPolicy {
         ReplicationPolicy { rules: MergeRules::ObservedRemove, has_all_dots: false }
     }
@@ -236,7 +238,8 @@ impl JournalStore {
         Ok(())
     }
 
-    /// Replaces the file with one that contains the journal and `deltas`.
+    /// Replaces the journal file of dynamic records with a compacted one: the journal's current content,
+    /// followed by the new changes `deltas`.
     fn rewrite_file(&mut self, deltas: &[&JournalDelta]) -> io::Result<()> {
         let (snapshot, replica) =
             (lock_ignore_poison(&self.journal).snapshot(), self.replica.or(self.stored_replica));
@@ -275,7 +278,8 @@ impl JournalStore {
     }
 }
 
-/// Raises the alert for a lost journal. `condition` is `corrupt` or `missing`.
+/// Raises the alert that the journal file of dynamic records was lost, so that records may be missing.
+/// `condition` is `corrupt` or `missing`.
 fn report_loss(stats: &ServerStats, condition: &str) {
     let consequence =
         "dynamic records may be missing until they are resent by update clients or synced from the fleet";
@@ -286,7 +290,7 @@ fn report_loss(stats: &ServerStats, condition: &str) {
     );
 }
 
-/// Returns whether the audit log shows that an UPDATE was stored.
+/// Returns whether the audit log in the state `directory` shows a successful DNS UPDATE.
 fn has_audited_update(directory: &Path) -> bool {
     let audit = state::read_audit_entries(directory, MAX_AUDIT_ENTRIES).unwrap_or_default();
     audit.iter().any(|entry| entry["what"] == "update" && entry["done"] == true)

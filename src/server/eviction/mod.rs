@@ -55,7 +55,8 @@ struct EvictionRunner {
     published: Option<EvictionClaims>,
 }
 
-/// Runs eviction hooks until shutdown, restarting the task after a panic.
+/// Runs the task that calls eviction hooks, which disconnect the clients of drained or failed nodes, until
+/// shutdown. Restarts the task after a panic.
 pub(crate) async fn supervise_eviction(
     context: ServerContext,
     fleet: FleetHandle,
@@ -66,7 +67,8 @@ pub(crate) async fn supervise_eviction(
         .await;
 }
 
-/// Evaluates evictions periodically and after each attempt, until shutdown.
+/// Calls the eviction hooks, which disconnect the clients of drained or failed nodes, until shutdown. Checks
+/// what is due periodically and whenever a hook call ends.
 async fn run_eviction(
     context: ServerContext,
     fleet: FleetHandle,
@@ -93,7 +95,9 @@ async fn run_eviction(
 }
 
 impl EvictionRunner {
-    /// Creates the task's state, with the claims of the previous run.
+    /// Creates the state of the task that calls eviction hooks, which disconnect the clients of drained or
+    /// failed nodes. Loads the previous run's claims (its records of the evictions that have started) from
+    /// the state directory.
     fn new(context: ServerContext, fleet: FleetHandle) -> EvictionRunner {
         let persisted = state::read_evictions(&context.state_dir).unwrap_or_else(|error| {
             tracing::warn!(target: "steerdns::server::eviction", "{error}");
@@ -111,7 +115,9 @@ impl EvictionRunner {
         }
     }
 
-    /// Records the result of an attempt, if there is one, and carries out the steps that are due.
+    /// Determines which evictions (hook calls that disconnect the clients of a drained or failed node) are
+    /// due, and starts, retries or cancels them. `finished` is the result of a hook call that has just ended,
+    /// if any, and is recorded first.
     fn evaluate(&mut self, inputs: &AlertInputs, finished: Option<FinishedAttempt>) {
         let snapshot = arc_swap::Guard::into_inner(self.context.snapshot_cell.load());
         let fleet = self.fleet.get().map(|fleet| fleet.evictions()).unwrap_or_default();
@@ -139,7 +145,8 @@ impl EvictionRunner {
         }
     }
 
-    /// Publishes this server's claims to its fleet and its state file, if they have changed.
+    /// Gossips and persists this server's eviction claims, if they have changed. A claim records that a hook
+    /// call to disconnect the clients of a drained or failed node has started, and how far it has progressed.
     fn share_claims(&mut self) {
         let claims = self.manager.claims();
         if let Some(fleet) = self.fleet.get()
@@ -158,7 +165,9 @@ impl EvictionRunner {
     }
 }
 
-/// Runs the hook of `request` once. `server` is the name of this nameserver.
+/// Makes one attempt to deliver `request` to its eviction hook, which disconnects the clients of a drained or
+/// failed node. `claim_id` identifies the eviction in the result, and `server` is the name of this
+/// nameserver.
 async fn run_hook(request: Arc<EvictionRequest>, claim_id: u64, server: Arc<str>) -> FinishedAttempt {
     let body = request.render_body(&server);
     let result = notifier::deliver_body(&request.hook.delivery, body).await.map_err(|error| {

@@ -12,8 +12,9 @@ use steerdns_core::observability::eviction::manager::{EvictionEvent, EvictionObs
 use steerdns_io::admin::backend::AuditActor;
 use steerdns_io::admin::events::EventKind;
 
-/// Logs a step and adds it to the event stream. Counts an eviction that has ended, and audits it if its hook
-/// was run.
+/// Logs one step of an eviction (a hook call that disconnects the clients of a drained or failed node) and
+/// adds it to the event stream. If the eviction has ended, counts it, and records it in the audit log if its
+/// hook was run.
 pub(super) fn report_event(context: &ServerContext, event: &EvictionEvent) {
     let EvictionKey { hook, cluster, node } = &event.request.key;
     let (step, message) = describe_event(event);
@@ -51,7 +52,8 @@ pub(super) fn report_event(context: &ServerContext, event: &EvictionEvent) {
     }
 }
 
-/// Returns the name of the step in the event stream, and a message that describes it.
+/// Returns the event stream name (such as `started` or `retrying`) and a message for one step of an eviction,
+/// in which a hook is called to disconnect the clients of a drained or failed node.
 fn describe_event(EvictionEvent { request, step }: &EvictionEvent) -> (&'static str, String) {
     let EvictionKey { hook, cluster, node } = &request.key;
     let clients = format!("the clients of {cluster}/{node} (hook {hook}, cause {})", request.cause.keyword());

@@ -35,7 +35,9 @@ const VERDICT_GRACE_PERIOD: Duration = Duration::from_secs(60);
 /// How long a certificate's renewal may be overdue before it is reported.
 const RENEWAL_GRACE_PERIOD: Duration = Duration::from_secs(60 * 86_400);
 
-/// Returns a digest of the configuration, excluding compiled maps, dynamic nodes and per-server zone serials.
+/// Returns a digest of the compiled configuration, by which fleet servers detect that their configurations
+/// differ. Excludes compiled routing maps, nodes added by DNS UPDATE, and zone serials that each server
+/// generates itself.
 fn config_digest(plan: &Plan) -> u64 {
     let mut json = plan.to_json(None);
     // The maps also depend on the GeoIP databases.

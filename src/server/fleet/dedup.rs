@@ -108,9 +108,10 @@ impl AlertDeduplicator {
         }
     }
 
-    /// Sends a pending alert notification to the receivers that no fleet peer is handling, once this server's
-    /// turn to send has come. `reports` and `legacy` say what peers on the current and previous release have
-    /// delivered. Receivers that are done are removed from `pending`.
+    /// Sends a pending alert notification to the alert receivers that no fleet peer is handling, once this
+    /// server's turn has come (servers take turns, to avoid duplicates). `reports` and `legacy` say what
+    /// peers on the current and previous release have delivered. Alert receivers that need nothing more are
+    /// removed from `pending`.
     fn process_pending(
         &mut self,
         pending: &mut PendingNotification,
@@ -179,8 +180,9 @@ impl AlertDeduplicator {
         }
     }
 
-    /// Returns the key by which the receiver of `notifier` ties `notification` to an incident: the key that a
-    /// peer already used for this alert group, if any, or else a new one.
+    /// Returns the incident key, which ties related notifications together at an alert receiver, for sending
+    /// `notification` to the destination `notifier`. This is the key that a fleet peer already used for the
+    /// same alert group, if any, or else a new one.
     fn choose_incident(&mut self, notifier: &Arc<str>, notification: &Notification) -> Arc<str> {
         let group = &notification.group.name;
         let existing = self.incidents.get(notifier).and_then(|groups| groups.get(group)).cloned();

@@ -17,7 +17,9 @@ use steerdns_io::fleet::member_state::EVICTIONS_KEY;
 const MAX_PUBLISHED_CLAIMS: usize = 1024;
 
 impl Fleet {
-    /// Returns this server's turn and the eviction claims of its peers.
+    /// Returns what this server needs to avoid duplicating a peer's eviction (a hook call that disconnects
+    /// the clients of a drained or failed node): how long it must wait for its turn, and which evictions each
+    /// peer has started.
     pub(crate) fn evictions(&self) -> FleetEvictions {
         let (turn_delay, is_reachable) = (TURN_INTERVAL * self.turn_index(), self.reachability_check());
         let view = lock_ignore_poison(&self.view);
@@ -30,7 +32,8 @@ impl Fleet {
         FleetEvictions { turn_delay, is_discovering: self.started_at.elapsed() < DISCOVERY_PERIOD, peers }
     }
 
-    /// Gossips this server's eviction claims if they have changed.
+    /// Gossips this server's newest eviction claims if they have changed. A claim tells peers that a hook
+    /// call to disconnect the clients of a drained or failed node has started, and how far it has progressed.
     pub(crate) fn publish_evictions(&self, claims: &EvictionClaims) {
         let mut newest: Vec<_> = claims.iter().collect();
         newest.sort_by_key(|(_, claim)| Reverse(claim.id));

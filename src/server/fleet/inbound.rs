@@ -50,7 +50,8 @@ impl Fleet {
         }
     }
 
-    /// Returns whether a command is already in effect, because startup restored it from another state file.
+    /// Returns whether a stored operator command (such as a drain or rollback) is already in effect, because
+    /// startup restored its result from another state file.
     fn is_applied(&self, envelope: &CommandEnvelope) -> bool {
         let snapshot = self.shared.snapshot_cell.load();
         match &envelope.command {
@@ -300,8 +301,8 @@ impl Fleet {
         )
     }
 
-    /// Returns how far the clock of the command's author is ahead of ours, or 0 if that server has never been
-    /// seen.
+    /// Returns how far the clock of the fleet server that issued the command is ahead of ours, or 0 if that
+    /// server has never been seen.
     fn author_clock_offset_ms(&self, envelope: &CommandEnvelope) -> i64 {
         lock_ignore_poison(&self.view)
             .members
@@ -321,7 +322,8 @@ fn audit_action(command: &FleetCommand) -> &'static str {
     }
 }
 
-/// Formats a command the way an operator would type it.
+/// Formats a command received from a fleet peer the way an operator would type it, such as `drain sin/sin-1`
+/// or `rollback --resume`.
 fn format_command(envelope: &CommandEnvelope) -> String {
     match &envelope.command {
         FleetCommand::Override { target, verdict, .. } => format!("`{verdict} {target}`"),

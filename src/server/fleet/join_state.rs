@@ -47,7 +47,8 @@ struct FleetFaultDetail {
 }
 
 impl FleetFaults {
-    /// Marks a fault as active until it is cleared. Logs it, unless it is already active for the same reason.
+    /// Marks a problem with the fleet membership of this server, whose name is `server`, as active until it
+    /// is cleared. Logs it, unless it is already active for the same reason.
     pub(super) fn raise(&self, fault: FleetFault, server: &Arc<str>, reason: &str) {
         let mut active = lock_ignore_poison(&self.0);
         let last = active.get(&fault);
@@ -72,14 +73,16 @@ impl FleetFaults {
         }
     }
 
-    /// Returns the details of the `NotJoined` fault, or `None` if that fault is not active.
+    /// Returns why and since when this server has been unable to join its fleet, or `None` if the `NotJoined`
+    /// fault is not active.
     fn join_fault(&self) -> Option<FleetFaultDetail> {
         lock_ignore_poison(&self.0).get(&FleetFault::NotJoined).cloned()
     }
 }
 
 impl FleetFaultDetail {
-    /// Formats the log and alert message for `fault`.
+    /// Formats the log and alert message for `fault`, a problem with this server's fleet membership,
+    /// including the server's name and the reason.
     fn format_message(&self, fault: FleetFault) -> String {
         let (server, reason) = (&self.server, &self.reason);
         match fault {
@@ -104,7 +107,8 @@ impl FleetHandle {
         self.fleet.get()
     }
 
-    /// Stores the joined fleet, and clears the not-joined fault.
+    /// Stores the handle of the fleet (the nameservers that share state) once this server has joined it, and
+    /// clears the `NotJoined` fault.
     pub(super) fn set_joined(&self, fleet: Arc<Fleet>) {
         let _ = self.fleet.set(fleet);
         self.faults.clear(FleetFault::NotJoined);

@@ -23,7 +23,8 @@ const MAX_STORE_ATTEMPTS: u32 = 1440;
 const STORE_RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
 impl Fleet {
-    /// Publishes the DNSSEC keys that have changed, retracts deleted ones, and repairs corrupt ones.
+    /// Gossips to the fleet the DNSSEC keys that have changed on disk, retracts deleted ones, and replaces
+    /// corrupt ones with a peer's copy.
     pub(super) async fn publish_dnssec_keys(&self, tracker: &mut PublishTracker) {
         let state = self.shared.state_dir.clone();
         let Ok(stored) = tokio::task::spawn_blocking(move || state::read_key_bundles(&state)).await else {

@@ -212,8 +212,8 @@ pub fn read_credentials(state_dir: &Path) -> Result<FleetCredentials, String> {
     Ok(credentials)
 }
 
-/// Starts gossip and the fleet's background tasks, then runs the main loop, which handles peers' values and
-/// publishes votes and heartbeats.
+/// Starts gossip and the fleet's background tasks, then runs the fleet's main loop, which handles the values
+/// that peers gossip, and publishes this server's heartbeats and votes on node health.
 async fn run_event_loop(
     shared: ServerContext,
     settings: files::FleetConfig,
@@ -369,7 +369,7 @@ impl Fleet {
         }
     }
 
-    /// Signs a value and publishes it to all peers. A long value is split into parts.
+    /// Signs `value` and gossips it under `key` to all fleet peers. A long value is split into parts.
     fn publish(&self, key: &str, value: &str, priority: GossipPriority) {
         let timestamp = self.next_timestamp();
         for (key, value) in sign_and_split_value(&self.signer, key, timestamp, value) {

@@ -106,7 +106,8 @@ impl NotificationLog {
         }
     }
 
-    /// Returns whether any notification has yet to be delivered by one of its notifiers.
+    /// Returns whether any logged alert notification is still waiting for delivery to one of its
+    /// destinations.
     pub(super) fn has_in_flight(&self) -> bool {
         self.entries.iter().any(|entry| entry.is_in_flight)
     }
@@ -159,7 +160,8 @@ impl NotificationLog {
         std::mem::take(&mut self.unpublished)
     }
 
-    /// Records which notifications the notifiers have yet to deliver.
+    /// Records which logged alert notifications are still waiting for delivery, and the first one that each
+    /// destination is waiting for. `undelivered` has the queued notifications by destination name.
     fn update_in_flight(&mut self, undelivered: &QueuedNotifications) {
         let in_flight = self.entries.iter_mut().filter(|entry| entry.is_in_flight);
         let mut by_pointer: HashMap<_, _> =

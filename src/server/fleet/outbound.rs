@@ -217,8 +217,9 @@ impl CommandGuard<'_> {
         FleetStamp { clock: self.fleet.next_command_clock(), author: Arc::clone(&self.fleet.signer.name) }
     }
 
-    /// Propagates an override change that is already in effect here. Returns a line that says which servers
-    /// have it, or `None` if the change is local.
+    /// Gossips to the fleet that a node override (such as a drain) was set or cleared, which is already in
+    /// effect here. Returns a line for the operator that says which servers have the change, or `None` if it
+    /// is for this server only.
     pub(crate) async fn propagate_override(
         self,
         change: &OverrideChange,

@@ -51,7 +51,8 @@ impl PublishedValues {
 }
 
 impl Fleet {
-    /// Publishes a value to all peers if it has changed.
+    /// Gossips `value` under `key` to all fleet peers, unless it equals the value last published under that
+    /// key.
     pub(super) fn publish_if_changed(&self, key: &str, value: &str, priority: GossipPriority) {
         let has_changed = lock_ignore_poison(&self.view).published.record(key, value);
         if has_changed {

@@ -110,7 +110,8 @@ impl ReplicationPeer {
         lock_ignore_poison(&self.state).rules == Some(MergeRules::Legacy)
     }
 
-    /// Interrupts the sync session and discards what was learned on the current connection.
+    /// Interrupts any transfer of dynamic records with this peer, and discards what was learned about it on
+    /// the current connection, such as its protocol and record digest.
     fn reset_connection(&self) {
         let mut state = lock_ignore_poison(&self.state);
         state.session.mark_interrupted();
@@ -198,8 +199,8 @@ impl Fleet {
         lock_ignore_poison(&self.shared.committer.journal).digest()
     }
 
-    /// Returns the digests of the connected peers' records, comparable to [`Fleet::records_digest`]. These
-    /// are more recent than the gossiped ones.
+    /// Returns the digest of each connected peer's dynamic records, comparable to [`Fleet::records_digest`].
+    /// These come directly from replication, so they are more recent than the gossiped ones.
     pub(super) fn peer_digests(&self) -> HashMap<Arc<str>, u64> {
         let peers: Vec<Arc<ReplicationPeer>> =
             lock_ignore_poison(&self.replication.peers).values().cloned().collect();
@@ -263,8 +264,9 @@ impl Fleet {
         lock_ignore_poison(&self.view).members.get(name).is_none_or(|member| is_reachable(name, member))
     }
 
-    /// Returns whether ACME challenges must also be gossiped, because a server runs a release without a
-    /// journal or is reachable only through others.
+    /// Returns whether ACME challenges must also be gossiped because record replication cannot reach every
+    /// fleet server. That is the case if one runs an old release without a record journal, or is reachable
+    /// but not among the directly connected `peers`.
     fn needs_challenge_gossip(&self, peers: &[Arc<ReplicationPeer>]) -> bool {
         let (is_reachable, view) = (self.reachability_check(), lock_ignore_poison(&self.view));
         view.members.iter().any(|(name, member)| {
@@ -401,8 +403,8 @@ impl Fleet {
         None
     }
 
-    /// Returns the encoded reply to a peer's sync request, or `None` if the request is malformed or this
-    /// server is shutting down.
+    /// Serves a fleet peer's request to replicate dynamic records, and returns the encoded reply. Returns
+    /// `None` if the request is malformed or this server is shutting down.
     pub(super) async fn serve_sync(&self, peer: &ReplicationPeer, request: &[u8]) -> Option<Vec<u8>> {
         let (request, body) = decode_message(request)?;
         let (reply, body) = match request {

@@ -95,7 +95,8 @@ impl Fleet {
         }
     }
 
-    /// Retracts the values published for clusters that are no longer configured.
+    /// Retracts the health votes and latencies that this server gossiped for clusters that are no longer in
+    /// the compiled configuration `plan`.
     fn retract_removed_clusters(&self, tracker: &mut PublishTracker, plan: &Plan) {
         let keys: HashSet<&str> = plan.inventory.clusters.iter().map(|cluster| &*cluster.key).collect();
         let exists = |cluster: &str| keys.contains(cluster);

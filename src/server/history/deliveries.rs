@@ -13,10 +13,9 @@ use steerdns_core::observability::history::entry::{
 use steerdns_io::clock::duration_to_millis;
 use steerdns_io::notifier::{DeliveryCallback, DeliveryError, DeliveryPayload, NotifyDestination};
 
-/// Returns the callback that `notifier` calls after each delivery attempt.
-///
-/// Only the first of consecutive failures is recorded. For the alert lists that Alertmanager receives
-/// repeatedly, only changes are recorded.
+/// Returns a callback that records in `history` each attempt to deliver an alert to the destination
+/// `notifier`. Only the first of consecutive failures is recorded. For the alert lists that Alertmanager
+/// receives repeatedly, only changes are recorded.
 pub(crate) fn delivery_callback(
     history: &Arc<HistoryWriter>,
     notifier: &NotifyDestination,
@@ -54,7 +53,8 @@ pub(crate) fn delivery_callback(
     })
 }
 
-/// Records that a notification was dropped because the receiver's queue was full.
+/// Records in the event history that an alert notification was dropped because the queue of the alert
+/// receiver named `receiver` was full.
 pub(crate) fn record_dropped(history: &HistoryWriter, receiver: &str, notification: &Notification) {
     let (alerted, since_ms) = summarize_notification(notification);
     let delivery = DeliveryRecord {
@@ -67,7 +67,8 @@ pub(crate) fn record_dropped(history: &HistoryWriter, receiver: &str, notificati
     history.record(HistoryEvent::Notification(delivery.into()));
 }
 
-/// Returns a notification's summary for the history, and when its condition started in Unix milliseconds.
+/// Returns the event history's summary of an alert notification, and the time (in Unix milliseconds) at which
+/// the alert's condition started.
 fn summarize_notification(notification: &Notification) -> (AlertRecord, u64) {
     let (alert, summary) = (notification.kind.name().into(), sanitize_line(&notification.summary));
     (AlertRecord { alert, event: notification.event, summary }, duration_to_millis(notification.since))

@@ -117,7 +117,7 @@ impl HistoryWriter {
         self.record_all([event]);
     }
 
-    /// Adds an audit log entry, with its original timestamp.
+    /// Copies a summary of the audit log entry `change` to the event history, with its original timestamp.
     pub(crate) fn record_audit_entry(&self, change: &Value) {
         let time = change["at"].as_str().and_then(parse_rfc3339);
         if let Some((time, change)) = time.zip(AuditSummary::from_audit_entry(change)) {
@@ -129,7 +129,8 @@ impl HistoryWriter {
         }
     }
 
-    /// Records the stop, writes all queued entries, and stops the writer thread.
+    /// Records in the event history that the server is stopping, writes all queued entries, and stops the
+    /// thread that writes them.
     fn shutdown(&self) {
         self.record(HistoryEvent::Stop);
         if let Some(sink) = self.sink.get() {
@@ -148,7 +149,7 @@ impl HistoryWriter {
         }
     }
 
-    /// Queues an entry, or counts it as dropped if the queue is full.
+    /// Queues an entry for the on-disk event history, or counts it as dropped if the queue is full.
     fn enqueue(&self, entry: &HistoryEntry) {
         let line = entry.to_json_line();
         let mut queue = lock_ignore_poison(&self.queue);
@@ -166,7 +167,7 @@ impl HistoryWriter {
         lock_ignore_poison(&self.queue).counters
     }
 
-    /// Schedules a write of all queued entries.
+    /// Schedules a background write of all queued event history entries to disk.
     fn flush(&self) {
         let Some(HistorySink { state_writer, files }) = self.sink.get() else { return };
         let (files, queue) = (Arc::clone(files), Arc::clone(&self.queue));
@@ -176,7 +177,8 @@ impl HistoryWriter {
 }
 
 impl HistoryFiles {
-    /// Writes what a failed attempt left over, and then everything in `queue`.
+    /// Appends to the event history on disk any lines that a failed write left over, and then everything in
+    /// `queue`.
     fn write_queued(&self, queue: &Mutex<HistoryQueue>) -> std::io::Result<()> {
         let mut buffer = lock_ignore_poison(&self.buffer);
         loop {
@@ -197,7 +199,8 @@ impl HistoryFiles {
 }
 
 impl HistoryQueue {
-    /// Drains the queue. If entries were dropped, the last line records that.
+    /// Removes and returns all queued event history entries as JSON lines. If entries were dropped because
+    /// the queue was full, the last line records how many.
     fn drain_lines(&mut self) -> Vec<u8> {
         if let Some((since_ms, count)) = self.dropped.take() {
             self.lines.extend(

@@ -95,7 +95,8 @@ impl RecorderHandle {
         handle
     }
 
-    /// Queues a newly published snapshot and its state changes. Never waits for the recorder thread.
+    /// Queues a newly published snapshot, and the node failures in `changes`, for the thread that records
+    /// outages and traffic moves in the event history. Never waits for that thread.
     pub(crate) fn queue_snapshot(&self, snapshot: Arc<Snapshot>, changes: &StateChanges) {
         let failures =
             changes.verdicts.iter().filter_map(|change| Some((Arc::clone(&change.spec), change.failure?)));
@@ -117,7 +118,8 @@ impl RecorderHandle {
         self.inbox.changed.notify_one();
     }
 
-    /// Records the queued snapshots, and closes the history of this run.
+    /// Waits for the recorder thread to write the outages and traffic moves in the queued snapshots to the
+    /// event history, then records the server's stop and closes the history.
     pub(crate) fn shutdown(&self) {
         lock_ignore_poison(&self.inbox.queue).is_stopping = true;
         self.inbox.changed.notify_one();

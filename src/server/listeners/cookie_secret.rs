@@ -11,7 +11,8 @@ use steerdns_io::state::{self, COOKIE_SECRET_FILE};
 pub(crate) struct LocalCookieSecret(Option<[u8; COOKIE_SECRET_LEN]>);
 
 impl LocalCookieSecret {
-    /// Reads the secret from the state directory, or generates one and persists it there.
+    /// Reads this server's DNS cookie secret from the state directory, or generates one and persists it
+    /// there.
     pub(crate) fn load_or_generate(config: &ServerConfig, state_writer: &StateWriter) -> LocalCookieSecret {
         if let Some(stored) = state::read_cookie_secret(&config.state) {
             return LocalCookieSecret(Some(stored));
@@ -32,7 +33,8 @@ impl LocalCookieSecret {
         LocalCookieSecret(Some(secret))
     }
 
-    /// Installs the secret in a loaded configuration that enables cookies but has no secret file.
+    /// Installs this server's own DNS cookie secret in a loaded configuration that enables cookies but has no
+    /// secret file.
     pub(crate) fn apply_to(&self, loaded: &mut LoadedConfig) {
         let cookies = &loaded.server.cookies;
         if cookies.enabled && cookies.secret_file.is_none() {

@@ -89,7 +89,8 @@ impl ListenerState {
         }
     }
 
-    /// Lists the listeners. See [`BoundListeners::describe`].
+    /// Lists each listener as `KIND on ADDRESS`, whether or not its threads have started. See
+    /// [`BoundListeners::describe`].
     pub(crate) fn describe(&self) -> String {
         match self {
             ListenerState::Serving(dns_threads) => dns_threads.description.clone(),

@@ -20,7 +20,8 @@ use steerdns_io::admin::events::EventKind;
 /// Minimum interval, per check, between log messages about probes that cannot run on this machine.
 const LOCAL_FAILURE_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Logs state changes, counts them, and adds them to the event stream.
+/// Logs the changes that came with a new snapshot, such as node health changes and expiring TLS certificates,
+/// counts them in `stats`, and adds them to the event stream.
 pub(crate) fn report_state_changes(changes: &StateChanges, stats: &ServerStats, now: Instant) {
     let emit = |kind, message: &str, details| stats.events().publish(unix_now(), kind, message, details);
     for certificate in &changes.certificates {
@@ -132,7 +133,8 @@ fn format_target(spec: &ProbeSpec) -> String {
     format!("{}/{} {} (health check \"{}\")", key.cluster, key.node, spec.format_address(), key.check)
 }
 
-/// Returns the JSON fields that identify a probe target in an event.
+/// Returns the JSON fields that identify a health check in an event: `cluster`, `node`, `address` and
+/// `check`.
 fn target_details(spec: &ProbeSpec) -> Value {
     let key = &spec.key;
     json!({ "cluster": &*key.cluster, "node": &*key.node, "address": spec.format_address(), "check": &*key.check })

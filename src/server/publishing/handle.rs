@@ -70,7 +70,8 @@ impl ServerHandle {
         self.context.audit_log.record_change("reload", audit, result).await
     }
 
-    /// Pins an earlier commit or resumes following the branch, and records this in the audit log.
+    /// Rolls the configuration back to an earlier git commit and pins it there, or resumes following the
+    /// branch. Records this in the audit log.
     pub(crate) async fn roll_back(
         &self,
         request: RollbackRequest,
@@ -80,7 +81,8 @@ impl ServerHandle {
         self.context.audit_log.record_change("rollback", audit, result).await
     }
 
-    /// Executes a rollback request, and replicates it to the fleet unless it is local.
+    /// Rolls the configuration back to an earlier git commit, or resumes following the branch, and replicates
+    /// that to the fleet unless the request is for this server only. Returns the reply for the operator.
     async fn apply_rollback(&self, request: RollbackRequest) -> Result<String, AdminError> {
         let no_git_message = "nothing to roll back: `[git]` is not configured in steerdns.toml";
         let git_sync = self.context.git_sync.as_ref().ok_or_else(|| AdminError::conflict(no_git_message))?;
@@ -130,8 +132,9 @@ impl ServerHandle {
         self.context.audit_log.record_change("fleet", audit, result).await
     }
 
-    /// Sets or clears an override, and waits until it is active and persisted. The returned text describes
-    /// the effect on clients.
+    /// Sets or clears an operator's override of node health (`drain`, `down` or `up`), waits until it is
+    /// active and persisted, and records it in the audit log. The returned text describes the effect on
+    /// clients.
     pub(crate) async fn override_nodes(
         &self,
         request: &OverrideRequest,
@@ -141,7 +144,8 @@ impl ServerHandle {
         self.context.audit_log.record_change("override", audit, result).await
     }
 
-    /// Validates and applies an override request, and replicates it to the fleet unless it is local.
+    /// Validates and applies an operator's request to set or clear a node override (such as a drain), and
+    /// replicates it to the fleet unless it is for this server only. Returns the reply for the operator.
     async fn apply_override(&self, request: &OverrideRequest) -> Result<String, AdminError> {
         let mut change =
             validate_request(request, Instant::now(), unix_now()).map_err(AdminError::invalid)?;

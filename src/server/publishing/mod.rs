@@ -184,15 +184,16 @@ impl PublishingTask {
         }
     }
 
-    /// Handles the periodic timer: signals that this task is alive, lets the publisher process what is due,
-    /// and checks whether the system clock was stepped.
+    /// Handles the periodic timer: signals that this task is alive, advances the serving state to the current
+    /// time so that timed changes take effect, and checks whether the system clock jumped.
     fn handle_tick(&mut self, deferred: &mut PostPublishWork) {
         self.heartbeat.send_replace(());
         self.publisher.handle_event(PublisherEvent::Tick, Instant::now());
         self.check_clock_step(deferred);
     }
 
-    /// Notifies the publisher if the system clock was stepped.
+    /// Checks whether the system clock has jumped forward or backward. If so, logs that, informs the serving
+    /// state, and flags it in `deferred` for handling after the next snapshot is published.
     fn check_clock_step(&mut self, deferred: &mut PostPublishWork) {
         if let Some(step) = self.wall_clock.detect_step(Instant::now(), unix_now()) {
             let (direction, amount) = match step {

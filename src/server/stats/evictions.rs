@@ -26,18 +26,20 @@ const OUTCOME_LABELS: [&str; 3] = ["succeeded", "failed", "canceled"];
 pub(crate) struct EvictionStats(Mutex<BTreeMap<Arc<str>, [u64; 3]>>);
 
 impl EvictionStats {
-    /// Exports the counters of `hook` even while they are zero, so that its first eviction shows as an
-    /// increase.
+    /// Exports the counters of the eviction hook `hook` (which disconnects the clients of drained or failed
+    /// nodes) even while they are zero, so that its first eviction shows as an increase.
     pub(crate) fn register_hook(&self, hook: &Arc<str>) {
         lock_ignore_poison(&self.0).entry(Arc::clone(hook)).or_default();
     }
 
-    /// Counts one eviction.
+    /// Counts one finished eviction (a call of `hook` to disconnect the clients of a drained or failed node)
+    /// under its outcome.
     pub(crate) fn record(&self, hook: &Arc<str>, outcome: EvictionOutcome) {
         lock_ignore_poison(&self.0).entry(Arc::clone(hook)).or_default()[outcome as usize] += 1;
     }
 
-    /// Writes the counters.
+    /// Writes the `steerdns_evictions_total` metric: how many evictions (hook calls that disconnect the
+    /// clients of a drained or failed node) succeeded, failed or were canceled, per hook.
     pub(super) fn write_metrics(&self, text: &mut Exposition) {
         let help = "Total number of evictions on this nameserver, by `hook` and `outcome`. `outcome` is \
                     `succeeded`, `failed` (all attempts failed) or `canceled` (the node is back in service).";

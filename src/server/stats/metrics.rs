@@ -229,7 +229,8 @@ fn write_balance_metrics(text: &mut Exposition, balance: &BalanceStats) {
         .add_sample(&[], balance.reranking.shortage);
 }
 
-/// Writes this server's own verdict for each target: 1 if up or suspect, 0 if down, NaN if unknown.
+/// Writes the metric for this server's own result of each health check of each node address: 1 if up or
+/// suspect, 0 if down, NaN if unknown.
 fn write_verdict_metrics(text: &mut Exposition, snapshot: &Snapshot) {
     let help = "Result of a health check for a node address, as seen by this nameserver: 1 if up or \
                 suspect, 0 if down, NaN if unknown.";
@@ -245,7 +246,8 @@ fn write_verdict_metrics(text: &mut Exposition, snapshot: &Snapshot) {
     }
 }
 
-/// Writes one sample for each node that has an override.
+/// Writes one `steerdns_override` metric sample for each node that an operator or the configuration has
+/// drained, forced down or forced up.
 fn write_override_metrics(text: &mut Exposition, snapshot: &Snapshot) {
     let help = "A node's active override, set by a command or in the configuration. The value is always 1. \
                 `verdict` is `drain`, `down` (forced down) or `up` (forced up).";
@@ -260,7 +262,8 @@ fn write_override_metrics(text: &mut Exposition, snapshot: &Snapshot) {
     }
 }
 
-/// Writes the number of dynamic records by zone and writer.
+/// Writes the metric for the number of dynamic records, by zone and by who added them (a cluster, or the
+/// zone's TSIG keys).
 fn write_dynamic_record_metrics(text: &mut Exposition, snapshot: &Snapshot) {
     let help = "Number of dynamic records in a zone. `by` is the name of the cluster that owns the records, \
                 or `keys` if they were added with a key listed in the zone's `keys` setting.";
@@ -273,7 +276,8 @@ fn write_dynamic_record_metrics(text: &mut Exposition, snapshot: &Snapshot) {
     }
 }
 
-/// Writes whether each cluster is waiting for a manual failback.
+/// Writes the metric that shows, for each cluster, whether it has recovered from a failure but gets no
+/// clients until an operator clears it (manual failback).
 fn write_failback_metrics(text: &mut Exposition, snapshot: &Snapshot) {
     let help = "Whether a cluster has recovered and is awaiting manual failback (1) or not (0).";
     let mut held_back = text.family("steerdns_cluster_held_back", MetricKind::Gauge, help);
@@ -296,7 +300,8 @@ fn write_certificate_metrics(text: &mut Exposition, snapshot: &Snapshot, now: In
     }
 }
 
-/// Returns the metric labels for a probe target.
+/// Returns the `cluster`, `node`, `address` and `check` metric labels for one health check of one node
+/// address.
 fn target_labels<'k>(key: &'k TargetKey, address: &'k str) -> [(&'static str, &'k str); 4] {
     [("cluster", &key.cluster), ("node", &key.node), ("address", address), ("check", &key.check)]
 }

@@ -179,27 +179,31 @@ impl ServerStats {
         }
     }
 
-    /// Locks and returns the tracker of `drain` and `down` overrides.
+    /// Locks and returns the tracker of how long clients can still reach nodes that an operator took out of
+    /// rotation with `drain` or `down`.
     pub(crate) fn drain_tracker(&self) -> MutexGuard<'_, DrainTracker> {
         lock_ignore_poison(&self.drain_tracker)
     }
 
-    /// Returns how players with Content Steering leave drained nodes, or `None` without an HTTP listener.
+    /// Returns the settings that determine how long video players that use Content Steering stay on drained
+    /// nodes, or `None` without an HTTP listener.
     pub(crate) fn steering_drain_timing(&self) -> Option<SteeringDrainTiming> {
         self.encrypted.get()?.steering
     }
 
-    /// Returns the eviction counters.
+    /// Returns the counters of evictions (hook calls that disconnect the clients of a drained or failed
+    /// node), by hook and outcome.
     pub(crate) fn evictions(&self) -> &EvictionStats {
         &self.evictions
     }
 
-    /// Returns the current problems with signed zones.
+    /// Returns the current DNSSEC problems of signed zones, such as a parent DS record that matches none of
+    /// the zone's keys.
     pub(crate) fn zone_faults(&self) -> Vec<SigningFault> {
         lock_ignore_poison(&self.zone_faults).clone()
     }
 
-    /// Replaces the problems with signed zones. An ongoing problem keeps its start time.
+    /// Replaces the list of current DNSSEC problems of signed zones. An ongoing problem keeps its start time.
     pub(crate) fn set_zone_faults(&self, mut faults: Vec<SigningFault>) {
         let mut current = lock_ignore_poison(&self.zone_faults);
         for fault in &mut faults {
@@ -286,8 +290,9 @@ impl ServerStats {
         lock_ignore_poison(&self.answer_labels).labels(id).map(|account| account.cluster.into())
     }
 
-    /// Assigns a plan's answer counters by zone, service and cluster, and stores how quickly each health
-    /// check must remove a failed node, to measure failures against. Call this before the plan is served.
+    /// Prepares the metrics for the compiled configuration `plan`: assigns its answer counters by zone,
+    /// service and cluster, and stores how quickly each health check must remove a failed node, to measure
+    /// failures against. Call this before `plan` is served.
     pub fn register_plan(&self, plan: &mut Plan) {
         lock_ignore_poison(&self.answer_labels).assign_counters(plan);
         self.health.set_detection_deadlines(plan.detection_deadlines());
@@ -336,8 +341,9 @@ impl ServerStats {
         });
     }
 
-    /// Stores the balancer's latest results under `plan`, for status and metrics: its adjustments to the
-    /// cluster preference orders, and the measured latency and loss to each cluster.
+    /// Stores the load balancer's latest results for status and metrics: its adjustments to the cluster
+    /// preference orders, and the measured latency and loss to each cluster. `plan` is the compiled
+    /// configuration that they were computed for.
     pub(crate) fn set_balance(
         &self,
         plan: &Arc<Plan>,
@@ -432,12 +438,14 @@ impl ServerStats {
         lock_ignore_poison(&self.clock_monitor)
     }
 
-    /// Records the HLS segments that a probe found.
+    /// Records the HLS segments that the health check `spec` found in a node's playlist, for comparison with
+    /// other nodes.
     pub(crate) fn record_segments(&self, spec: &ProbeSpec, window: SegmentWindow, now: Instant) {
         lock_ignore_poison(&self.segments).record_window(spec, window, now);
     }
 
-    /// Finds the nodes that list different HLS segments although a client can be sent to both.
+    /// Finds live video nodes whose HLS playlists, as fetched by health checks, list different segments even
+    /// though the same client can be sent to either node.
     pub(crate) fn segment_mismatches(&self, snapshot: &Snapshot, now: Instant) -> SegmentMismatches {
         // The lock is released before the comparison, because the publishing task must not wait for it.
         let windows = lock_ignore_poison(&self.segments).steady_windows(now);

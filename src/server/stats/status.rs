@@ -88,7 +88,8 @@ impl ServerStats {
         }
     }
 
-    /// Returns the status of each cluster. Omits the balancer's results if they belong to a different plan.
+    /// Returns the `/status` entry of each cluster. Omits the load balancer's results if they were computed
+    /// for a configuration other than the one in `snapshot`.
     fn cluster_statuses(&self, snapshot: &Snapshot, now: Instant) -> Vec<status::ClusterStatus> {
         let balance = lock_ignore_poison(&self.balance).clone();
         let balance = balance.as_ref().filter(|balance| Arc::ptr_eq(&balance.plan, &snapshot.plan));
@@ -142,7 +143,8 @@ impl ServerStats {
         clusters.enumerate().map(cluster).collect()
     }
 
-    /// Returns the status of all runtime overrides, with scheduled ones last, but without their progress.
+    /// Returns the `/status` entries of all node overrides (such as drains) that operators set at run time,
+    /// with scheduled ones last. Leaves their drain progress unset.
     pub(crate) fn override_statuses(&self, snapshot: &Snapshot, now: Instant) -> Vec<status::OverrideStatus> {
         let to_status = |live_override: &Arc<RuntimeOverride>| status::OverrideStatus {
             is_persisted: !self.write_errors().is_change_unsaved(OVERRIDES_FILE, live_override.since),
@@ -156,8 +158,9 @@ impl ServerStats {
     }
 }
 
-/// Returns the status of each probe target of the selected nodes, with its cluster and region. Selects all
-/// nodes if `selector` is `None`.
+/// Returns the health check status of each probed address of the nodes that `selector` matches (all nodes if
+/// `None`), with its cluster and region. `mismatches` has the nodes that list different HLS segments than
+/// others.
 pub(crate) fn target_statuses(
     snapshot: &Snapshot,
     mismatches: &SegmentMismatches,
@@ -206,7 +209,8 @@ fn service_statuses(snapshot: &Snapshot) -> Vec<status::ServiceStatus> {
     services.collect()
 }
 
-/// Builds the status of one probe target, leaving its cluster and region empty.
+/// Builds the status of one health check of one node address, leaving its cluster and region empty.
+/// `mismatches` has the nodes that list different HLS segments than others.
 fn target_status(
     state: &TargetState,
     snapshot: &Snapshot,
@@ -300,7 +304,7 @@ fn file_fault_statuses(faults: &[FileFault]) -> Vec<status::FileFaultStatus> {
 }
 
 /// Builds the `/status` entry for a health override (such as a drain) that an operator set at run time,
-/// including the nodes in `plan` that it matches.
+/// including the configured nodes that it matches.
 fn override_status(live_override: &RuntimeOverride, plan: &Plan, now: Instant) -> status::OverrideStatus {
     let nodes = |predicate: fn(&Node) -> bool| -> Vec<String> {
         let cluster_nodes = |cluster: &Cluster| -> Vec<String> {

@@ -32,7 +32,7 @@ impl UdpStats {
         (engine.xdp, engine.why_not_xdp) = (None, Some(reason));
     }
 
-    /// Registers the counters of a receive queue.
+    /// Registers the counters of an XDP receive queue, so that they appear in the metrics.
     pub(crate) fn add_queue(&self, counts: &Arc<XdpQueueCounters>) {
         lock_ignore_poison(&self.queues).push(Arc::clone(counts));
     }

@@ -108,7 +108,7 @@ impl UpdateStats {
         }
     }
 
-    /// Returns an alert condition for each key whose UPDATEs are repeatedly rejected.
+    /// Returns an alert condition for each TSIG key whose UPDATEs are repeatedly rejected.
     pub(crate) fn alert_conditions(&self, now: Instant) -> Vec<AlertCondition> {
         lock_ignore_poison(&self.rejections).conditions(now)
     }

@@ -264,7 +264,7 @@ impl DrillRunner {
         Ok(DrillDescription { state: DrillState::Running, id, ..preview })
     }
 
-    /// Stops the running drill, if any, and logs the reason.
+    /// Stops the running drill (a simulated node failure), if any, and logs the reason.
     fn stop_drill(&mut self, reason: &'static str, now: Instant) {
         let Some(run) = self.active_drill() else { return };
         run.ended = Some((now, reason));

@@ -25,8 +25,9 @@ pub const DRILL_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Maximum number of targets in one request.
 const MAX_KILL_TARGETS: usize = 100;
 
-/// Starts a drill and records it in the audit log, or only reports its effect in a dry run. The report lists
-/// queries whose answers contain the affected nodes, so that a client can measure the drill over DNS.
+/// Starts a drill (a simulated node failure) and records it in the audit log, or only reports its effect in a
+/// dry run. The report lists queries whose answers contain the affected nodes, so that a client can measure
+/// the drill over DNS.
 ///
 /// # Errors
 /// Fails if the request is invalid or the drill cannot start.
@@ -101,8 +102,8 @@ fn local_query_address(listen_addr: SocketAddr) -> SocketAddr {
     SocketAddr::new(ip, listen_addr.port())
 }
 
-/// Parses `kill`, the nodes whose failure a drill should simulate, and resolves them against the inventory,
-/// for example `sin-1` to `sin/sin-1`.
+/// Parses `kill`, the nodes whose failure a drill should simulate, and resolves them against the configured
+/// clusters and nodes in `inventory`, for example `sin-1` to `sin/sin-1`.
 pub(crate) fn resolve_selectors(
     kill: &[String],
     inventory: &Inventory,

@@ -17,7 +17,8 @@ use steerdns_io::admin::events::EventKind;
 use steerdns_io::state::{self, FAILBACKS_FILE};
 
 /// Returns one line for the operator about each failed cluster that is waiting for manual failback and gets
-/// its clients back if `target` is cleared. Returns none unless `scope` clears all overrides.
+/// its clients back when the operator runs `clear` on the nodes in `target`. Returns no lines unless `scope`
+/// clears all overrides.
 pub(crate) fn describe_failbacks(
     publisher: &Publisher,
     target: &NodeSelector,

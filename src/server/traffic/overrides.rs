@@ -65,8 +65,9 @@ pub(crate) struct OverrideEffect {
 }
 
 impl OverrideEffect {
-    /// Wraps a change made on another nameserver in the fleet. No analysis is needed, because the operator
-    /// has already seen its effect there.
+    /// Creates the result for a node override (such as a drain) that was set or cleared on another nameserver
+    /// in the fleet. It has no analysis of the effect on clients, because the operator has already seen that
+    /// there.
     pub(crate) fn from_fleet_change(change: OverrideChange) -> OverrideEffect {
         OverrideEffect {
             summary: "applied".into(),
@@ -78,8 +79,8 @@ impl OverrideEffect {
         }
     }
 
-    /// Explains that the override was not applied because it removes the last node of a service, and how to
-    /// confirm it.
+    /// Formats the error that tells an operator that an override (such as a drain) was not applied because it
+    /// removes the last node of a service, and how to confirm it.
     pub(crate) fn format_confirmation_error(&self) -> String {
         format!("{} (not applied){}\n{CONFIRMATION_HINT}", self.summary, self.warnings)
     }
@@ -111,12 +112,14 @@ impl OverrideEffect {
     }
 }
 
-/// Returns the Unix time at which the override starts, given the Unix time at which it was requested.
+/// Returns the Unix time at which the requested node override (such as a drain) starts: its scheduled time,
+/// or else `requested_at`, the Unix time of the request.
 pub(crate) fn requested_start_time(request: &OverrideRequest, requested_at: Duration) -> Duration {
     start_time::parse_start_time(&request.at, requested_at).map_or(requested_at, Duration::from_millis)
 }
 
-/// Validates a request and converts it to a change. `unix_time` is the wall-clock time at `now`.
+/// Validates an operator's request to set or clear a node override (`drain`, `down` or `up`), and converts it
+/// to the change to apply. `unix_time` is the wall-clock time at `now`.
 ///
 /// # Errors
 /// Returns a message that describes the invalid field.
@@ -307,7 +310,7 @@ pub(crate) fn prepare_change(
     }
 }
 
-/// Lists the first few targets and counts the rest.
+/// Formats node selectors as a list for a message, naming the first few and counting the rest.
 fn format_target_list(targets: &[&NodeSelector]) -> String {
     let first: Vec<String> = targets.iter().take(MAX_LISTED_TARGETS).map(ToString::to_string).collect();
     match targets.len().saturating_sub(MAX_LISTED_TARGETS) {
@@ -357,8 +360,9 @@ fn describe_traffic_shift(before: &Snapshot, after: &Snapshot) -> String {
     }
 }
 
-/// Returns one line for each service that the override leaves without a healthy node and for each cluster
-/// that it takes below `min_nodes`. The flag tells whether any service is left without a node.
+/// Returns warning text with one line for each service that the override `entry` (such as a drain) leaves
+/// without a healthy node, and for each cluster that it takes below `min_nodes`. The flag tells whether any
+/// service is left without a node.
 fn describe_shortfalls(
     publisher: &Publisher,
     entry: &RuntimeOverride,
@@ -400,7 +404,8 @@ fn describe_shortfalls(
     (warnings, removes_last_node)
 }
 
-/// Logs that an override was set, was cleared or expired, and adds this to the event stream.
+/// Logs that an operator's node override (such as a drain) was set, was cleared or expired, and adds this to
+/// the event stream.
 pub(crate) fn log_override_event(event: &OverrideEvent, stats: &ServerStats) {
     let entry = &event.runtime;
     let (target, who, why) = (&entry.target, &entry.operator, &entry.reason);
@@ -422,8 +427,8 @@ pub(crate) fn log_override_event(event: &OverrideEvent, stats: &ServerStats) {
     stats.events().publish(unix_now(), EventKind::Override, &message, details);
 }
 
-/// Queues a write of all overrides. If `pending_reply` is set, tells that operator afterward whether the
-/// write succeeded.
+/// Queues a write of all operator overrides (such as drains) to the state directory. If `pending_reply` is
+/// set, sends that reply to the waiting operator after the first write attempt, including any write error.
 pub(crate) fn persist_overrides(
     state_writer: &StateWriter,
     state_dir: &Path,

@@ -54,6 +54,7 @@ impl ProberHandle {
 }
 
 impl Drop for ProberHandle {
+    /// Aborts the task that runs the health checks.
     fn drop(&mut self) {
         self.task.abort();
     }

@@ -24,8 +24,8 @@ const SOA_POLL_INTERVAL: Duration = Duration::from_secs(30);
 /// Maximum number of outstanding queries.
 const MAX_CONCURRENT_QUERIES: usize = 64;
 
-/// Monitors the secondaries until shutdown. `sources` are the addresses by which secondaries may know this
-/// server.
+/// Periodically queries the secondaries for their SOA serials and records in `stats` which are out of date,
+/// until shutdown. `sources` are the addresses by which secondaries may know this server.
 pub(crate) async fn monitor_secondaries(
     snapshot_cell: Arc<SnapshotCell>,
     stats: Arc<ServerStats>,

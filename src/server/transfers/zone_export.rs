@@ -112,9 +112,9 @@ impl SerialStore {
     }
 }
 
-/// Builds the zone contents that secondaries can transfer under a loaded configuration, and stores them in
-/// its plan. They succeed the versions in `previous`, or at startup those in `serial_store`. Returns a
-/// warning for each zone that changed without a serial increase.
+/// Builds the zone contents that secondaries can transfer under the configuration `loaded`, and stores them
+/// in `loaded.plan`. They succeed the zone versions in `previous`, or at startup those in `serial_store`.
+/// Returns a warning for each zone that changed without a serial increase.
 pub(crate) fn build_zone_versions(
     loaded: &mut LoadedConfig,
     previous: Option<&Snapshot>,
@@ -325,7 +325,8 @@ pub(crate) fn sources_for_destination(destination: SocketAddr, sources: &[IpAddr
 }
 
 impl NotifySender {
-    /// Creates a sender that uses the specific IPs among the listen `addresses` as source addresses.
+    /// Creates a sender of DNS NOTIFY messages, which uses the non-wildcard IPs among the listen `addresses`
+    /// as source addresses.
     pub(crate) fn new(addresses: &[SocketAddr], runtime: Handle, stats: Arc<ServerStats>) -> NotifySender {
         let (in_flight, key_fingerprints) = Default::default();
         NotifySender { runtime, sources: source_addresses(addresses), in_flight, key_fingerprints, stats }
@@ -357,8 +358,8 @@ impl NotifySender {
         }
     }
 
-    /// Adopts the secondaries of `plan` and stops notifying removed ones. Returns those that are new or whose
-    /// key changed.
+    /// Takes the list of secondaries to notify from the compiled configuration `plan`, and stops notifying
+    /// removed ones. Returns those that are new or whose TSIG key changed, each with its zone.
     fn update_secondaries(&mut self, plan: &Plan) -> Vec<(Name, NotifyTarget)> {
         let configured = plan.served_zones.iter().flat_map(|zone| {
             zone.secondaries.notify.iter().map(|secondary| (zone.origin.clone(), secondary.clone()))
@@ -396,7 +397,7 @@ impl NotifySender {
         self.notify_versions(&versions, snapshot);
     }
 
-    /// Sends NOTIFY to the secondaries that a reload added or rekeyed.
+    /// Sends NOTIFY to the secondaries that a reload added, or whose TSIG key it changed.
     pub(crate) fn notify_new_secondaries(&mut self, snapshot: &Snapshot) {
         for (zone, secondary) in self.update_secondaries(&snapshot.plan) {
             let zone_index = snapshot.plan.apexes.get(&zone);

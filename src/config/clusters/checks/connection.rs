@@ -50,7 +50,9 @@ pub(super) fn parse_proxy_protocol(
     table.take(NAME)?.parse_enum(&VERSIONS, diagnostics)
 }
 
-/// Parses `client_certificate` and `client_key` for check kinds that support TLS.
+/// Parses `client_certificate` and `client_key`, the PEM files with which a health check authenticates over
+/// TLS. The key defaults to the certificate's file. Returns `None` if there is no valid certificate path, or
+/// if this `kind` of check does not support TLS.
 pub(super) fn parse_client_identity(
     table: &mut TableReader<'_>,
     kind: &CheckKind,

@@ -19,7 +19,7 @@ pub(super) fn parse_exec_check(table: &mut TableReader<'_>, diagnostics: &mut Ve
     ExecCheck { command, load_label: load, unknown_is_failure: unknown_fails }
 }
 
-/// Parses `command` into the program path followed by its arguments.
+/// Parses an `exec` health check's `command` into the program path followed by its arguments.
 fn parse_command(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Vec<String> {
     let args = command_elements(value, diagnostics);
     let args = args.iter().enumerate();
@@ -43,7 +43,8 @@ pub(crate) fn command_elements<'d>(
     args
 }
 
-/// Parses the program path. It must be absolute, so that neither PATH nor the working directory matters.
+/// Parses the path of the program that an `exec` health check runs. It must be absolute, so that neither PATH
+/// nor the working directory matters.
 pub(crate) fn parse_program_path(arg: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<String> {
     let text = arg.parse_non_empty_string(diagnostics)?;
     if text.starts_with('/') && !text.ends_with('/') {
@@ -57,7 +58,8 @@ pub(crate) fn parse_program_path(arg: &ConfigValue<'_>, diagnostics: &mut Vec<Di
     None
 }
 
-/// Parses an argument and validates its `${NAME}` variables, which expand to properties of the probe target.
+/// Parses one command-line argument of an `exec` health check, and validates its `${NAME}` variables, which
+/// expand to properties of the node being checked, such as its address.
 fn parse_argument(arg: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<String> {
     let text = arg.parse_string(diagnostics)?;
     for part in text.split("${").skip(1) {

@@ -146,7 +146,9 @@ pub(super) fn parse_load_source(
     Some(LoadSource { metric: metric?, max: max?, is_rate: rate, client_baseline })
 }
 
-/// Takes `clients` and `baseline` from a `load` table. Returns the baseline if the value counts clients.
+/// Takes the `clients` and `baseline` keys from an HTTP check's `load` table. With `clients = true`, the load
+/// value counts connected clients, and this returns `baseline`, the count that an idle node reports. Returns
+/// `None` otherwise.
 fn take_client_baseline(table: &mut TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<u32> {
     let counts_clients = table.take_bool("clients", diagnostics);
     if !counts_clients {

@@ -75,8 +75,8 @@ pub(super) fn parse_grpc_check(
     GrpcCheck { resource, service: service.into() }
 }
 
-/// Takes `path` as a percent-encoded request path. Reports a missing or invalid one and returns an empty
-/// string.
+/// Takes a media health check's required `path` key as a percent-encoded HTTP request path. Reports a missing
+/// or invalid one and returns an empty string.
 fn parse_required_path(table: &mut TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> String {
     table
         .take_required("path", diagnostics)

@@ -25,7 +25,8 @@ impl CheckSecretFiles {
     }
 }
 
-/// Parses the secret file settings that `kind` supports.
+/// Parses the keys of a health check that name files with secrets, such as `key_file` and the TLS client key.
+/// Takes only the keys that this `kind` of check supports.
 pub(super) fn parse_secret_files(
     table: &mut TableReader<'_>,
     kind: &CheckKind,

@@ -26,8 +26,8 @@ struct JournalTransaction {
     records: Vec<Record>,
 }
 
-/// Applies the journal's changes that are newer than the zone file, with a warning. Does nothing if there is
-/// no journal.
+/// Applies to `zone` the changes in its BIND journal (`.jnl`) that are newer than the zone file, with a
+/// warning. Does nothing if there is no journal.
 pub(in crate::import) fn apply_journal(
     zone: &mut ImportedZone,
     journal: &Path,
@@ -129,7 +129,7 @@ fn parse_transactions_since(journal: &[u8], serial: u32) -> Option<Vec<JournalTr
     Some(transactions.split_off(first))
 }
 
-/// Parses one wire-format record of a transaction.
+/// Parses one wire-format DNS record from a BIND journal transaction. Returns `None` if it is malformed.
 fn parse_record(mut reader: BindByteReader<'_>) -> Option<Record> {
     let owner = Name::from_wire(reader.read_bytes(wire_len(reader.0)?)?)?;
     let (rtype, _class, ttl_secs) = (reader.read_u16()?, reader.read_u16()?, reader.read_u32()?);

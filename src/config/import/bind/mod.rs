@@ -101,7 +101,8 @@ pub(super) fn load_zones(
     (directory, zones)
 }
 
-/// Returns whether a setting matches what steerdns does anyway.
+/// Returns whether a named.conf setting asks for what steerdns does anyway, so that dropping it needs no
+/// warning: `allow-query { any; }`, or a setting that is `none` or `off`.
 fn is_redundant_setting(setting: &BindStatement) -> bool {
     let default = if setting.has_keyword("allow-query") { "any" } else { "none" };
     matches!(setting.arg(1), "none" | "off")
@@ -118,7 +119,8 @@ fn resolve_in_view<'s>(zone: &BindStatement, statements: &'s [BindStatement]) ->
     })
 }
 
-/// Loads the master file of a `zone` statement. The error is the reason the zone is skipped.
+/// Reads the zone file that a named.conf `zone` statement names, relative to `directory`, and determines its
+/// journal path. The error is the reason the zone is skipped.
 fn load_zone(
     zone: &BindStatement,
     directory: &Path,

@@ -175,7 +175,7 @@ enum BindToken {
     Semicolon,
 }
 
-/// Splits a file into tokens, skipping comments.
+/// Splits a BIND named.conf into words, braces and semicolons, skipping comments.
 fn tokenize(source: &Arc<SourceFile>) -> Vec<(BindToken, SourceSpan)> {
     let mut tokens = Vec::new();
     let mut offset = 0;

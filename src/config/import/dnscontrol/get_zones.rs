@@ -14,8 +14,8 @@ use crate::text::wording::format_value;
 use crate::zonefile::ttl::parse_seconds;
 use steerdns_core::dns::wire::name::Name;
 
-/// Parses the zones in a file. Each starts with `$ORIGIN`, and each record line is
-/// `[owner] [ttl] IN type data`.
+/// Parses the zones and their records from the output of DNSControl's `get-zones`. Each zone starts with
+/// `$ORIGIN`, and each record line is `[owner] [ttl] IN type data`.
 pub(super) fn parse_zones(
     source: &Arc<SourceFile>,
     diagnostics: &mut Vec<Diagnostic>,

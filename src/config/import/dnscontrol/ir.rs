@@ -113,7 +113,8 @@ pub(super) fn parse_zones(
     Ok(zones)
 }
 
-/// Parses a `print-ir` record. The format omits fields that are 0 or empty.
+/// Parses one DNS record from the JSON output of DNSControl's `print-ir`, which omits fields that are 0 or
+/// empty. Returns `None` if the record is malformed.
 fn parse_record(record: &SourceValue, origin: &Name) -> Option<DnsControlRecord> {
     let (record_type, target) = (record.get_str("type")?, record.get_str("target").unwrap_or_default());
     let numbers = |keys: &str| {

@@ -84,8 +84,8 @@ pub(super) fn import_files(
     model
 }
 
-/// Adds `records` to `zone`. Address records and records with Route 53 routing go through the Route 53
-/// importer.
+/// Adds records read from DNSControl to the imported `zone`. Address records and records with Route 53
+/// routing go through the Route 53 importer. Notes provider features that cannot be imported in `settings`.
 fn add_records(
     zone: &mut ImportedZoneBuilder,
     records: Vec<DnsControlRecord>,

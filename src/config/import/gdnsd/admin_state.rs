@@ -19,7 +19,9 @@ const STATE_FILE_NAME: &str = "admin_state";
 pub(super) struct GdnsdAdminState(Vec<(String, &'static str)>);
 
 impl GdnsdAdminState {
-    /// Loads `admin_state`, if it exists, from `state_dir` or from the configuration directory.
+    /// Loads gdnsd's `admin_state` file, which forces addresses and datacenters up or down, from `state_dir`
+    /// or from the configuration directory. `root` is the parsed gdnsd configuration at `config`. The result
+    /// is empty if there is no such file.
     pub(super) fn load(
         root: &SourceValue,
         config: &Path,

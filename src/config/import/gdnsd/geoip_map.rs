@@ -75,7 +75,8 @@ impl GeoMapLevel {
     }
 }
 
-/// Returns the coordinates of `datacenter` from the map's `auto_dc_coords`.
+/// Returns the coordinates of `datacenter` from the `auto_dc_coords` setting of a gdnsd geoip `map`, or
+/// `None` if they are missing or invalid.
 pub(super) fn datacenter_location(map: &SourceValue, datacenter: &str) -> Option<GeoPoint> {
     let raw = map.get("auto_dc_coords")?.get(datacenter)?.string_elements();
     match raw.iter().filter_map(|degrees| degrees.parse().ok()).collect::<Vec<f64>>()[..] {
@@ -274,7 +275,8 @@ impl GeoMapRuleBuilder<'_> {
     }
 }
 
-/// Returns the message and hint for a map key that names a city or district, which rules cannot match.
+/// Returns the error for a `key` in a gdnsd geoip map that names a city or district. steerdns cannot route
+/// clients by those.
 fn unsupported_city_error(key: &str) -> MapKeyError {
     let message = format!(
         "map entry `{}` is a city or district, but cities and districts are not supported",

@@ -100,8 +100,8 @@ pub(super) fn import_file(
     model
 }
 
-/// Builds the service for a DYNA or DYNC record. Returns `None`, with a warning, if its resource cannot be
-/// imported.
+/// Converts a gdnsd DYNA or DYNC record into a service (a name whose answer depends on the client). Returns
+/// `None`, with a warning, if the plugin resource that it refers to cannot be imported.
 fn build_service(
     entry: &VendorRecord,
     resources: &mut GdnsdResolver<'_>,

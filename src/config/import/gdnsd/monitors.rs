@@ -80,7 +80,8 @@ pub(super) fn convert_service_type(
     Some(ImportedProbe { check, span: service_type.span.clone(), detection_time })
 }
 
-/// Converts a service type of the `http_status` plugin into the settings of an HTTP check.
+/// Converts a gdnsd service type (a monitor definition) that uses the `http_status` plugin into the settings
+/// of an HTTP health check.
 fn convert_http_status(service_type: &SourceValue) -> HttpCheck {
     let codes = service_type.get("ok_codes").map(SourceValue::string_elements).unwrap_or_default();
     let codes: Vec<(u16, u16)> =

@@ -69,7 +69,8 @@ impl<'a> GdnsdResolver<'a> {
         self.databases.into_iter().collect()
     }
 
-    /// Resolves `plugin!resource` or `plugin!resource/datacenter`, which the record at `span` refers to.
+    /// Converts the gdnsd resource that `reference` names (`plugin!resource` or `plugin!resource/datacenter`)
+    /// into address groups and the rules that assign clients to them. `span` is the record that refers to it.
     /// Returns `None`, with a warning, if it yields no addresses.
     pub(super) fn resolve_reference(
         &mut self,

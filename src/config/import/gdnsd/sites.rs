@@ -190,7 +190,8 @@ impl GdnsdSiteParser<'_, '_> {
         });
     }
 
-    /// Parses an address, a host name or `[address, weight]`, and adds it to `nodes`.
+    /// Parses a gdnsd `value` that is an address, a host name or `[address, weight]`, and adds it to `nodes`
+    /// under the name `label`, less any suffix such as `_v6`. Warns if it is invalid.
     fn parse_and_add_node(&mut self, nodes: &mut Vec<ImportedNode>, label: &str, value: &SourceValue) {
         let [address, weight @ ..] = value.elements() else { return };
         let weight = weight.first().and_then(|weight| weight.as_str()?.parse().ok()).unwrap_or(1);

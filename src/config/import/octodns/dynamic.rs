@@ -219,8 +219,9 @@ fn parse_geo_code(geo: &SourceValue, diagnostics: &mut Vec<Diagnostic>) -> Optio
     parsed.map(|()| clients)
 }
 
-/// Converts `octodns.healthcheck`. By default, providers request `https://<address>/_dns` with the record's
-/// name as the host.
+/// Converts the `octodns.healthcheck` settings of an octoDNS `record` into a health check. By default, DNS
+/// providers request `https://<address>/_dns` with `owner` as the host. Returns `None`, with a warning, for
+/// an unsupported protocol.
 fn convert_health_check(
     owner: &Name,
     record: &SourceValue,

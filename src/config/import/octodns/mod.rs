@@ -21,7 +21,8 @@ use crate::text::wording::format_value;
 /// The octoDNS default for `default_ttl`.
 const DEFAULT_TTL_SECS: u32 = 3600;
 
-/// Imports a zone file (`example.com.yaml`), or a configuration file that names the zone directories.
+/// Imports an octoDNS zone file (`example.com.yaml`), or an octoDNS configuration file that names the zone
+/// directories.
 pub(super) fn import_file(
     file: &Path,
     loader: &ImportFileLoader<'_>,
@@ -79,7 +80,8 @@ struct OctoDnsConfig<'a> {
 }
 
 impl OctoDnsConfig<'_> {
-    /// Returns the file-based providers that `zone` is sourced from. Warns about its other sources.
+    /// Returns the definitions of the octoDNS `YamlProvider`s (directories of zone files) that `zone` lists
+    /// in `sources`, or all of them if it has no `sources`. Warns about its other sources.
     fn yaml_providers(&self, zone: &SourceValue, diagnostics: &mut Vec<Diagnostic>) -> Vec<&SourceValue> {
         let providers = self.root.get("providers").map(SourceValue::entries).unwrap_or_default();
         let is_yaml = |provider: &SourceValue| {
@@ -139,7 +141,8 @@ impl OctoDnsConfig<'_> {
         names
     }
 
-    /// Returns the provider's `directory`, resolved relative to the directory of the configuration file.
+    /// Returns the directory that holds an octoDNS provider's YAML zone files: its `directory` setting,
+    /// resolved relative to the directory of the configuration file.
     fn provider_directory(&self, provider: &SourceValue) -> PathBuf {
         resolve_relative_to(self.file, provider.get_str("directory").unwrap_or_default())
     }

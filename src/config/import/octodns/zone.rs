@@ -39,8 +39,8 @@ impl OctoDnsRecord<'_> {
     }
 }
 
-/// Builds the zone `name`, which the source declares at `span`. Returns `None`, with a warning, if it has no
-/// records or an invalid name.
+/// Builds the imported zone `name` from its octoDNS YAML files. `span` is where the octoDNS configuration
+/// declares it. Returns `None`, with a warning, if it has no records or an invalid name.
 pub(super) fn build_zone(
     name: &str,
     span: &SourceSpan,
@@ -220,8 +220,8 @@ fn is_published(
     true
 }
 
-/// Formats record data in master file syntax. The keys of a table are ordered like the fields of the record
-/// type.
+/// Formats an octoDNS record `value` as RDATA in master file syntax. If it is a YAML table, as for MX or SRV,
+/// its entries are written in the field order of `record_type`.
 fn format_rdata(record_type: &str, value: &SourceValue) -> String {
     let keys: &[&str] = match record_type {
         "MX" => &["preference|priority", "exchange|value"],

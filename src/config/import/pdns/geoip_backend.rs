@@ -19,7 +19,8 @@ use steerdns_core::dns::wire::name::Name;
 use steerdns_core::steering::rules::ClientMatch;
 use steerdns_core::topology::geo::location::{Continent, Prefix};
 
-/// Adds the zones of a geoip YAML file, and those in its `zones_dir`, to `model`.
+/// Adds the zones of a PowerDNS geoip backend YAML file, and those in its `zones_dir`, to `model`, which
+/// collects the result of the import.
 pub(super) fn import_zones(
     source: &Arc<SourceFile>,
     loader: &ImportFileLoader<'_>,
@@ -46,7 +47,8 @@ pub(super) fn import_zones(
     }
 }
 
-/// Returns the `zone` value of each file in the directory that the `zones_dir` setting names.
+/// Loads each YAML file in the directory that the PowerDNS geoip `zones_dir` setting names, and returns the
+/// zone definition under each file's `zone` key.
 fn load_zones_dir(
     setting: &SourceValue,
     loader: &ImportFileLoader<'_>,
@@ -115,6 +117,7 @@ impl RawGeoipRecord<'_> {
         self.data.parse().ok()
     }
 
+    /// Returns whether the record's type is CNAME, ignoring case.
     fn is_cname(&self) -> bool {
         self.record_type.eq_ignore_ascii_case("cname")
     }
@@ -291,7 +294,8 @@ fn external_continent_names<'v>(services: &'v [SourceEntry], origin: &Name) -> V
         .collect()
 }
 
-/// Lowercases a name and removes its trailing dot, for comparing records and formats.
+/// Lowercases a DNS name and removes its trailing dot, so that the record names and name templates in a
+/// PowerDNS geoip file can be compared.
 fn normalize_name(name: &str) -> String {
     name.trim_end_matches('.').to_ascii_lowercase()
 }
@@ -316,7 +320,8 @@ fn new_service(owner: Name, span: &SourceSpan) -> ImportedService {
     ImportedService::new(owner, u32::MAX, span)
 }
 
-/// Parses the records of a name: `a: 192.0.2.1`, or `a: { content: 192.0.2.1, ttl: 30, weight: 50 }`.
+/// Parses the records of one name in a PowerDNS geoip YAML file: `a: 192.0.2.1`, or `a: { content: 192.0.2.1,
+/// ttl: 30, weight: 50 }`. `ttl_secs` is the default TTL.
 fn parse_records(value: &SourceValue, ttl_secs: u32) -> Vec<RawGeoipRecord<'_>> {
     let entries = value.elements().iter().flat_map(SourceValue::entries);
     let records = entries.filter_map(|entry| {
@@ -332,7 +337,8 @@ fn parse_records(value: &SourceValue, ttl_secs: u32) -> Vec<RawGeoipRecord<'_>> 
     records.collect()
 }
 
-/// Makes the names in a record's data absolute.
+/// Appends a trailing dot to each domain name in a PowerDNS record's `data` that lacks one. Any word that
+/// contains a letter counts as a name.
 fn qualify_names(data: &str) -> String {
     let is_name = |token: &str| token.bytes().any(|byte| byte.is_ascii_alphabetic()) && !token.ends_with('.');
     let tokens = data

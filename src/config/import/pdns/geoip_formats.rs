@@ -201,7 +201,8 @@ impl<'v> GeoipNames<'v> {
             .collect()
     }
 
-    /// Returns whether `formats` use `placeholder` (given without `%`), directly or through `%mp`.
+    /// Returns whether the PowerDNS geoip name templates `formats`, such as `%cc.example.com`, use
+    /// `placeholder` (given without `%`), directly or through the custom mapping `%mp`.
     fn uses_placeholder(&self, formats: &[&str], placeholder: &str) -> bool {
         let contains_placeholder = |format: &&str| {
             let mut parts = format.split('%').skip(1);

@@ -111,8 +111,8 @@ fn tokenize(text: &str) -> Result<Vec<LuaToken>, String> {
 /// value, because variables can expand exponentially.
 const MAX_EXPANDED_EXPRS: usize = 10_000;
 
-/// Counts one more condition in an `or` or `and` chain, and fails at the limit. Each adds a nesting level, so
-/// an unbounded chain would overflow the stack.
+/// Returns `chain_len + 1`, the number of conditions in a Lua `or` or `and` chain after one more is parsed,
+/// or fails at the limit. Each adds a nesting level, so an unbounded chain would overflow the stack.
 fn increment_chain_len(chain_len: usize) -> Result<usize, String> {
     if chain_len >= MAX_RULES {
         Err(format!("too many conditions (the maximum is {MAX_RULES})"))

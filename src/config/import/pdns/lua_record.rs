@@ -19,7 +19,8 @@ use steerdns_core::dns::wire::name::Name;
 use steerdns_core::health::check::CheckKind;
 use steerdns_core::steering::rules::ClientMatch;
 
-/// Builds the service for a LUA or ALIAS record. Returns `None`, with a warning, if it cannot be imported.
+/// Converts a PowerDNS LUA or ALIAS record into a service (a name whose addresses steerdns selects at query
+/// time). Returns `None`, with a warning, if it cannot be imported.
 pub(super) fn build_service(
     entry: &VendorRecord,
     diagnostics: &mut Vec<Diagnostic>,
@@ -107,11 +108,12 @@ struct LuaContinuation<'s> {
 }
 
 impl LuaConverter<'_> {
-    /// Adds rules for what `statements` return to the clients in `client_matches`. Returns whether all of
-    /// these clients get an answer.
+    /// Converts the `statements` of a PowerDNS LUA record into steering rules that give the clients in
+    /// `client_matches` the addresses that the code would return. Returns whether all of these clients get an
+    /// answer.
     ///
-    /// Clients that match a branch without a return skip the other branches. They continue with the
-    /// statements after the `if`, then with `continuation`.
+    /// Clients that match an `if` branch without a return skip the other branches. They continue with the
+    /// statements after the `if`, then with `continuation`, the rest of the enclosing blocks.
     fn convert_statements(
         &mut self,
         statements: &[LuaStatement],

@@ -69,8 +69,8 @@ struct Route53Converter<'v> {
     cidr_blocks: &'v [SourceValue],
 }
 
-/// Imports the output of `list-resource-record-sets`, `list-health-checks`, `list-cidr-blocks` and
-/// `cli53 export`, detected by content.
+/// Imports Route 53 zones from `files`. Each holds the output of `list-resource-record-sets`,
+/// `list-health-checks`, `list-cidr-blocks` or `cli53 export`, detected by content.
 pub(super) fn import_files(
     files: &[PathBuf],
     loader: &ImportFileLoader<'_>,
@@ -168,7 +168,8 @@ fn find_list<'v>(root: &'v SourceValue, (key, element_key): (&str, &str)) -> Opt
     root.get(key).or_else(bare_list).map(SourceValue::elements)
 }
 
-/// Parses the record's `Name`, which may contain octal escapes. Returns `None` if it is missing or invalid.
+/// Returns the owner name of a Route 53 record from its `Name` field, which may contain octal escapes.
+/// Returns `None` if the field is missing or invalid.
 fn record_owner(record: &SourceValue) -> Option<Name> {
     Name::parse(&octal_escapes_to_decimal(record.get_str("Name")?), Some(&Name::root())).ok()
 }
@@ -183,7 +184,9 @@ pub(super) fn decimal_escapes_to_octal(text: &str) -> String {
     convert_escapes(text, 10, |byte| format!("{byte:03o}"))
 }
 
-/// Parses each three-digit escape in base `radix` and rewrites it with `format_byte`.
+/// Rewrites each `\DDD` escape in `text` by parsing its three digits in base `radix` and formatting the byte
+/// with `format_byte`. This converts between Route 53's octal escapes and the decimal escapes of master
+/// files.
 fn convert_escapes(text: &str, radix: u32, format_byte: fn(u8) -> String) -> String {
     // An escaped backslash does not start an escape.
     let segments = text.split("\\\\").map(|text| {

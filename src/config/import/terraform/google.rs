@@ -176,7 +176,8 @@ fn build_site(
     site
 }
 
-/// Converts a `google_compute_health_check`. Returns `None`, with a warning, if it is not HTTP, HTTPS or TCP.
+/// Converts a Terraform `google_compute_health_check` resource into an imported health check. Returns `None`,
+/// with a warning, if it is not HTTP, HTTPS or TCP.
 fn convert_health_check(check: &SourceValue, diagnostics: &mut Vec<Diagnostic>) -> Option<ImportedProbe> {
     let kinds = [("http_health_check", 80), ("https_health_check", 443), ("tcp_health_check", 443)];
     let Some((key, port, block)) =

@@ -67,7 +67,8 @@ const IMPORTERS: [(&[&str], ResourceImporter); 4] = [
     (&azure::RECORD_TYPES, azure::import_record_set),
 ];
 
-/// Imports state and plan files. Resources in one file can refer to those in another.
+/// Imports the DNS zones in Terraform state and plan `files`. Resources in one file can refer to those in
+/// another.
 pub(super) fn import_files(
     files: &[PathBuf],
     options: &ImportOptions,

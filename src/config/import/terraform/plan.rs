@@ -148,7 +148,8 @@ impl<'p> ReferenceResolver<'p> {
             .fold(self.root, |module, (name, _)| &module["module_calls"][name]["module"])
     }
 
-    /// Returns the attribute expressions that configure `instance`, or `null` if there are none.
+    /// Returns the attribute expressions (constants and references) that a Terraform plan's configuration has
+    /// for the resource `instance`, or `null` if there are none.
     fn resource_expressions(&self, instance: &RawResourceInstance) -> &'p Json {
         let address = strip_index(&instance.address);
         let resources = json_elements(&self.module_config(&split_address(&instance.module))["resources"]);
@@ -219,7 +220,8 @@ impl<'p> ReferenceResolver<'p> {
         }
     }
 
-    /// Returns the fully qualified name of a Route 53 record or a Traffic Manager profile.
+    /// Returns the fully qualified DNS name of a Terraform resource that is a Route 53 record or an Azure
+    /// Traffic Manager profile. Returns `None` for other resources, or if the name is not known.
     fn resource_fqdn(&self, instance: &RawResourceInstance) -> Option<String> {
         let values = &instance.values;
         match &*instance.resource_type {

@@ -58,7 +58,8 @@ pub(super) struct TerraformState {
 }
 
 impl TerraformState {
-    /// Loads state and plan files.
+    /// Loads the resources of Terraform state and plan `files` in JSON format, and indexes them by ID. An
+    /// invalid file is reported and skipped.
     pub(super) fn load(
         files: &[PathBuf],
         loader: &ImportFileLoader<'_>,
@@ -124,7 +125,8 @@ impl TerraformState {
     }
 }
 
-/// Returns whether an attribute is set. Terraform writes zero values for unset attributes.
+/// Returns whether a Terraform attribute has a value other than null, empty, `false`, zero or `none`.
+/// Terraform writes such zero values for unset attributes.
 pub(super) fn is_set(value: &SourceValue) -> bool {
     match &value.content {
         SourceContent::Null => false,
@@ -134,8 +136,8 @@ pub(super) fn is_set(value: &SourceValue) -> bool {
     }
 }
 
-/// Returns the first non-empty string among the space-separated `keys`. Attribute names differ between
-/// provider versions.
+/// Returns the first non-empty string among the attributes of the Terraform resource or block `value` that
+/// are named in the space-separated `keys`. Attribute names differ between provider versions.
 pub(super) fn string_attr<'v>(value: &'v SourceValue, keys: &str) -> Option<&'v str> {
     keys.split(' ').find_map(|key| value.get_str(key).filter(|text| !text.is_empty()))
 }
@@ -146,7 +148,8 @@ pub(super) fn nested_blocks<'v>(value: &'v SourceValue, key: &str) -> &'v [Sourc
     value.get(key).map(SourceValue::elements).unwrap_or_default()
 }
 
-/// Returns the strings in the list attribute `key`.
+/// Returns the strings in the list attribute `key` of a Terraform resource or block, or an empty list if the
+/// attribute is missing.
 pub(super) fn string_list_attr<'v>(value: &'v SourceValue, key: &str) -> Vec<&'v str> {
     value.get(key).map(SourceValue::string_elements).unwrap_or_default()
 }
@@ -157,8 +160,8 @@ pub(super) fn is_ignored_attribute(key: &str) -> bool {
     IGNORED_ATTRIBUTES.split(' ').any(|known_key| known_key == key)
 }
 
-/// Warns about the attributes of a resource or block that are set but not in the space-separated list
-/// `known`.
+/// Warns that the attributes of a Terraform resource or block are not imported if they are set but not in the
+/// space-separated list `known`.
 pub(super) fn warn_unsupported_attributes(
     value: &SourceValue,
     known: &str,

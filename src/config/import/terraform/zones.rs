@@ -186,7 +186,8 @@ impl<'s> TerraformZones<'s> {
         self.add_unmanaged_zone(origin, span, diagnostics);
     }
 
-    /// Returns the builder for the zone `origin`, creating it if needed.
+    /// Returns the builder that collects the imported records of the zone `origin`, creating it if needed.
+    /// `span` is the source location for diagnostics about a new zone.
     pub(super) fn get_or_create(&mut self, origin: &Name, span: &SourceSpan) -> &mut ImportedZoneBuilder {
         self.builders
             .entry(origin.clone())
@@ -256,8 +257,8 @@ fn declared_zone(record: &TerraformResource) -> Option<Name> {
     std::iter::successors(Some(name), Name::parent).nth(labels).filter(|zone| zone.label_count() > 1)
 }
 
-/// Returns the longest name with at least two labels that contains all `names`. A single name is assumed to
-/// be below the apex.
+/// Guesses the zone of the owner `names` by returning their longest common ancestor, or `None` if that has
+/// fewer than two labels. If there is only one distinct name, it is assumed to be below the apex.
 fn common_ancestor(names: &[Name]) -> Option<Name> {
     let first = names.first()?;
     let is_single_name = first.label_count() > 2 && names.iter().all(|name| name == first);

@@ -38,8 +38,9 @@ pub(super) fn builtin_template(text: &str) -> MessageTemplate {
     MessageTemplate::parse(text, &PLACEHOLDERS).expect("built-in templates are valid")
 }
 
-/// Parses a `body` setting as a JSON template with placeholders. Returns the default body if `value` is
-/// `None`.
+/// Parses the `body` setting of an alert receiver or other hook as a JSON template. `spec` gives the allowed
+/// placeholders and the default body, which is used if `value` is `None`. Reports an invalid template and
+/// returns `None`.
 pub(super) fn parse_json_body(
     value: Option<&ConfigValue<'_>>,
     spec: &BodyTemplateSpec,
@@ -60,7 +61,9 @@ pub(super) fn parse_json_body(
     parsed.map_err(report).ok()
 }
 
-/// Parses `body` for a receiver with the form content type. A JSON template stays JSON, as with `curl -d`.
+/// Parses the `body` template of a webhook whose content type is `application/x-www-form-urlencoded`, and
+/// returns it with the escaping for its placeholders, which `spec` lists. A JSON template stays JSON, as with
+/// `curl -d`. Reports an invalid template and returns `None`.
 pub(super) fn parse_form_body(
     value: &ConfigValue<'_>,
     spec: &BodyTemplateSpec,

@@ -8,8 +8,9 @@ use crate::text::wording::closest_match;
 use steerdns_core::observability::alert::condition::{AlertKind, AlertSeverity};
 use steerdns_core::observability::alert::filter::AlertFilter;
 
-/// Parses the keys that select which alerts a receiver gets: `severity`, `alerts` and `regions`. Also returns
-/// the regions with their spans, to be validated against clusters.toml later.
+/// Parses the keys that select which alerts are sent to an alert receiver (a notification destination):
+/// `severity`, `alerts` and `regions`. Also returns the region names with their spans, to be validated
+/// against clusters.toml later.
 pub(super) fn parse_alert_filter(
     table: &mut TableReader<'_>,
     diagnostics: &mut Vec<Diagnostic>,
@@ -24,7 +25,8 @@ pub(super) fn parse_alert_filter(
     (AlertFilter { min_severity, kinds, regions }, raw_regions)
 }
 
-/// Parses an alert name. Warns if its severity is below `min_severity`.
+/// Parses an alert name in an alert receiver's `alerts` filter. Warns if that alert would never be sent
+/// because its severity is below the receiver's `min_severity`. Reports an unknown name and returns `None`.
 fn parse_alert_kind(
     value: &ConfigValue<'_>,
     min_severity: AlertSeverity,

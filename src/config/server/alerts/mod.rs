@@ -43,7 +43,8 @@ const KINDS: [(&str, ReceiverKindTag); 9] = [
     ("email", ReceiverKindTag::Email),
 ];
 
-/// Parses `[alert]`.
+/// Parses `[alert]` in steerdns.toml: the timing of alerts, and the destinations that they are sent to. Does
+/// not read secret files.
 pub(crate) fn parse_alerts(mut table: TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> RawAlertConfig {
     let timing = AlertTiming {
         hold: table.take_duration("hold", diagnostics),
@@ -83,7 +84,8 @@ fn parse_runbook(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> 
     parsed.map_err(|error| diagnostics.push(template_diagnostic(value, &error, &[ALERT_PLACEHOLDER]))).ok()
 }
 
-/// Parses one `[alert.to.…]` entry. Returns `None` if its delivery settings are invalid.
+/// Parses one `[alert.to.…]` table, which defines a destination for alerts, such as a webhook or an email
+/// address. Returns `None` if its delivery settings are invalid.
 fn parse_receiver(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<RawReceiver> {
     let name = value.parse_key_as_label("receiver", diagnostics).value;
     let mut table = value.parse_named_table("receiver", diagnostics)?;
@@ -96,8 +98,9 @@ fn parse_receiver(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) ->
     Some(RawReceiver { name, filter, regions, send_resolved, delivery })
 }
 
-/// Parses the remaining keys of a receiver or an eviction hook, which are its delivery settings. `spec`
-/// describes its `body`. Returns `None` if they are invalid.
+/// Parses the remaining keys in `table` as the delivery settings (HTTP, email or a program, according to
+/// `kind`) of an alert receiver or of an eviction hook, which disconnects a node's clients. `spec` gives the
+/// placeholders and default of the `body` template. Returns `None` if the settings are invalid.
 pub(crate) fn parse_delivery(
     mut table: TableReader<'_>,
     kind: Option<ReceiverKindTag>,

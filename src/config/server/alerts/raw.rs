@@ -27,12 +27,13 @@ pub struct RawAlertConfig {
 }
 
 impl RawAlertConfig {
-    /// Returns the files that hold tokens, passwords, signing secrets and environment variables.
+    /// Returns the paths of the files that hold the tokens, passwords, signing secrets and environment
+    /// variables of all alert receivers.
     pub fn secret_files(&self) -> impl Iterator<Item = &SpannedValue<PathBuf>> {
         self.receivers.iter().flat_map(|receiver| receiver.delivery.secret_files())
     }
 
-    /// Returns the regions that receivers filter on.
+    /// Returns the region names in the `regions` filters of all alert receivers, with their spans.
     pub(crate) fn regions(&self) -> impl Iterator<Item = &SpannedValue<Arc<str>>> {
         self.receivers.iter().flat_map(|receiver| &receiver.regions)
     }
@@ -59,7 +60,8 @@ pub(crate) struct RawDelivery {
 }
 
 impl RawDelivery {
-    /// Returns the files that hold the token, password, signing secret or environment variables.
+    /// Returns the paths of the files that hold the token, password, signing secret or environment variables
+    /// needed to deliver a notification by HTTP, email or a program.
     pub(crate) fn secret_files(&self) -> impl Iterator<Item = &SpannedValue<PathBuf>> {
         let other = match &self.method {
             RawDeliveryMethod::Http { payload: RawPayload::ChatBot(_, file), .. }

@@ -22,8 +22,9 @@ use steerdns_core::observability::alert::template::MessageTemplate;
 /// Maximum length of a secret, in bytes.
 const SECRET_BYTES_MAX: usize = 4096;
 
-/// Builds the alerting configuration, reading secrets and certificates with `read_file`. A receiver with an
-/// unusable file is reported and skipped.
+/// Builds the runtime alerting configuration from the parsed `[alert]` table, reading secrets and
+/// certificates with `read_file`. An alert receiver with an unreadable or invalid file is reported and
+/// skipped.
 pub fn resolve_alerts(
     raw: &RawAlertConfig,
     read_file: &dyn Fn(&Path) -> io::Result<Vec<u8>>,

@@ -91,7 +91,8 @@ pub(super) fn parse_http_receiver(
 }
 
 /// Parses the settings for the HTTP request body that is sent to an alert receiver of `kind`. For a generic
-/// webhook, the content type in `headers` selects between form and JSON encoding.
+/// webhook, `spec` gives the placeholders and default of the `body` template, and the content type in
+/// `headers` selects between form and JSON encoding. Returns `None` if the template is invalid.
 fn parse_payload(
     table: &mut TableReader<'_>,
     kind: ReceiverKindTag,
@@ -156,8 +157,8 @@ fn token_template(text: &str) -> MessageTemplate {
         .expect("built-in token templates should contain no placeholders other than `{{token}}`")
 }
 
-/// Parses a receiver's URL, such as `http://host:port/path` or `https://[v6]/`, and reports errors at
-/// `value`.
+/// Parses `text`, the `url` of an alert receiver, such as `http://host:port/path` or `https://[v6]/`. Reports
+/// an error at `value` and returns `None` if it is invalid.
 fn parse_url_value(
     text: &str,
     value: &ConfigValue<'_>,
@@ -222,7 +223,8 @@ pub(super) fn split_host_port(text: &str) -> Result<(String, Option<u16>), Strin
     Ok((host.to_owned(), port.transpose()?))
 }
 
-/// Parses request headers, whose values may contain `{{token}}`.
+/// Parses the `headers` table of a webhook into lowercase HTTP header names and value templates, in which
+/// `{{token}}` stands for the webhook's secret token. Reports and skips invalid headers.
 fn parse_header_templates(
     value: &ConfigValue<'_>,
     diagnostics: &mut Vec<Diagnostic>,

@@ -84,7 +84,8 @@ impl<'a> RdataCursor<'a> {
         Ok(token)
     }
 
-    /// Like [`RdataCursor::require_token`], but does not consume the token.
+    /// Returns the next RDATA token without consuming it, unlike [`RdataCursor::require_token`]. If there is
+    /// none, fails with an error that `field_name` is missing.
     pub(super) fn peek_required(&self, field_name: &str) -> Result<ZoneToken, ZoneSyntaxError> {
         let missing =
             || ZoneSyntaxError::new(self.last_range(), format!("incomplete record: missing {field_name}"));

@@ -116,8 +116,8 @@ pub fn is_valid_rdata(rtype: u16, wire: &[u8]) -> bool {
     matches_layout(rtype, wire) && follows_type_rules(rtype, wire)
 }
 
-/// Returns whether `wire` matches the field layout of `rtype`, or the layout is unknown. Zone files require
-/// only this.
+/// Returns whether the RDATA `wire` consists of exactly the fields of `rtype`, or the fields of that type are
+/// unknown. Zone files require only this of RDATA in generic form, not the type-specific rules.
 fn matches_layout(rtype: u16, wire: &[u8]) -> bool {
     let Some(layout) = rdata_layout(rtype) else { return true };
     layout.iter().try_fold(0, |offset, (_, field)| field.end_offset(wire, offset)) == Some(wire.len())

@@ -122,6 +122,7 @@ impl AuthFailure {
 }
 
 impl fmt::Display for AuthFailure {
+    /// Writes a log message that says which request from which client failed TSIG authentication, and why.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} from {} rejected: ", self.request, self.client)?;
         let Some(claim) = &self.claim else {
@@ -218,7 +219,7 @@ impl AuthFailureTracker {
         samples.failures.drain(..logged_count);
     }
 
-    /// Returns the number of failures since startup.
+    /// Returns the number of TSIG authentication failures since startup.
     pub fn total(&self) -> u64 {
         self.counts.iter().map(Counter::count).sum()
     }

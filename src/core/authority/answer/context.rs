@@ -76,7 +76,8 @@ impl<'q> QueryOptions<'q> {
         QueryOptions { requested: edns.requested, cookie: edns.cookie().and_then(check_cookie), ..options }
     }
 
-    /// Returns what the query's cookie proves about the client.
+    /// Returns whether the query's DNS cookie is valid, invalid or only a client cookie, or `None` if there
+    /// is none.
     #[inline]
     pub(super) fn cookie_status(&self) -> Option<CookieStatus> {
         self.cookie.map(|(sender, _)| sender)

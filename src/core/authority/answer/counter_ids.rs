@@ -62,6 +62,8 @@ pub struct CounterLabels<'a> {
 }
 
 impl Default for CounterRegistry {
+    /// Creates a registry of metrics counters with no services or clusters, and only the two reserved zone
+    /// labels: for queries outside all zones, and for zones without their own counters.
     fn default() -> CounterRegistry {
         // In the order of `ZoneCounterId::NONE` and `ZoneCounterId::OTHER`.
         let zones = vec![NO_ZONE_LABEL.into(), OTHER_LABEL.into()];
@@ -112,7 +114,7 @@ impl CounterRegistry {
         Some(CounterLabels { service, cluster: key, region: region.as_deref().unwrap_or_default() })
     }
 
-    /// Returns the zone names, indexed by counter.
+    /// Returns the zone names that label the per-zone metrics, indexed by `ZoneCounterId`.
     pub(crate) fn zone_names(&self) -> &[Arc<str>] {
         &self.zones
     }

@@ -138,8 +138,8 @@ impl<'q> ResponseSigner<'q> {
         Some(SignedZone { signer, denial: self.snapshot.plan.zones.denial_chain(zone)? })
     }
 
-    /// Signs a response that consists of one RRset at the query name. Returns `None` if this shortcut does
-    /// not apply.
+    /// Signs a response that consists of one RRset at the query name, without parsing and rewriting it.
+    /// Returns `None` if this shortcut does not apply, as for DS records or an unsigned zone.
     fn sign_single_rrset(
         &self,
         buf: &mut [u8],
@@ -259,8 +259,9 @@ impl<'q> ResponseSigner<'q> {
         )
     }
 
-    /// Signs a response whose only record is a SOA, and appends the denial proofs. Returns `None` if this
-    /// shortcut does not apply.
+    /// Signs a response whose only record is a SOA, and appends the NSEC or NSEC3 proofs, without rewriting
+    /// the response. Returns `None` if this shortcut does not apply, as for NSEC and RRSIG queries or an
+    /// unsigned zone.
     fn sign_negative_response(
         &self,
         buf: &mut [u8],

@@ -85,7 +85,8 @@ impl QueryTotals {
         })
     }
 
-    /// Returns the counts of steered answers by cluster key and reason name, summed over all services.
+    /// Returns how many answers sent clients to each cluster, summed over all services. The key is the
+    /// cluster's name and the reason for choosing it.
     pub fn steered_counts_by_cluster<'a>(
         &self,
         registry: &'a CounterRegistry,

@@ -68,13 +68,15 @@ impl TapSampling {
         self.is_enabled.store(rates.iter().any(|rate| *rate > 0.0), Ordering::Relaxed);
     }
 
-    /// Adds `lines` to the query log's budget, capped at `burst`.
+    /// Refills the token bucket that rate-limits the query log: allows `lines` more lines, up to a total of
+    /// `burst`.
     pub fn refill_log_budget(&self, lines: u32, burst: u32) {
         let refill = |remaining: u32| Some(remaining.saturating_add(lines).min(burst));
         let _ = self.log_budget.fetch_update(Ordering::Relaxed, Ordering::Relaxed, refill);
     }
 
-    /// Takes one line from the query log's budget. Returns `false` if it is exhausted.
+    /// Takes one token from the bucket that rate-limits the query log. Returns `false` if none is left, in
+    /// which case the query must not be logged.
     fn try_take_log_line(&self) -> bool {
         let decrement = |remaining: u32| remaining.checked_sub(1);
         self.log_budget.fetch_update(Ordering::Relaxed, Ordering::Relaxed, decrement).is_ok()

@@ -27,6 +27,7 @@ pub struct RecentClients {
 }
 
 impl Default for RecentClients {
+    /// Creates an empty ring buffer for the networks of recent clients.
     fn default() -> RecentClients {
         RecentClients {
             entries: Box::new([const { AtomicU64::new(0) }; RING_CAPACITY]),

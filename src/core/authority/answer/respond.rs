@@ -182,7 +182,9 @@ pub(super) fn respond_uncommon(
     body.map_or_else(|reply| reply, |body| finish::rate_limit_and_finish(&ctx, limiter, buf, body))
 }
 
-/// Answers a class IN query for a data type, with any options.
+/// Looks up and answers an ordinary query: class IN and not a meta-type such as AXFR, with any EDNS options.
+/// The query has been parsed into `worker` from the first `len` bytes of `buf`, where the response is
+/// written. `DNSSEC` enables signing.
 #[inline(always)]
 #[expect(
     clippy::too_many_arguments,
@@ -502,7 +504,8 @@ pub(crate) fn find_why_route(snapshot: &Snapshot, name: &QueryName) -> Option<Ro
     route_for(rtype::A).or_else(|| route_for(rtype::AAAA)).or_else(|| dynamic::find_why_route(snapshot, name))
 }
 
-/// Defers the query in the first `len` bytes of `buf` to the slow path.
+/// Returns the action that hands the query in the first `len` bytes of `buf` to the slow path, which does
+/// expensive work, such as signing, outside the worker threads.
 #[cold]
 pub(super) fn defer_query(buf: &[u8], len: usize) -> ReplyAction {
     ReplyAction::Defer(DeferredQuery { query: buf[..len].into(), key: None })

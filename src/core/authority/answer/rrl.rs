@@ -30,7 +30,8 @@ pub(crate) enum RrlCategory {
 }
 
 impl RrlCategory {
-    /// Classifies a response by its header.
+    /// Classifies a response for rate limiting, by its RCODE and answer count, as data, NODATA, NXDOMAIN or
+    /// an error.
     #[inline]
     pub(crate) fn from_header(header: &ResponseHeader) -> RrlCategory {
         match header.rcode() {

@@ -17,8 +17,8 @@ use crate::steering::choose::ChoiceReason;
 use crate::steering::slots::SLOTS;
 use crate::topology::cluster::IpFamily;
 
-/// Writes the addresses of a configured service for this client at `cursor`. The records must end by offset
-/// `limit`.
+/// Chooses a cluster for the client and writes a configured service's A or AAAA records at `cursor`. The
+/// records must end by offset `limit`. `rotations` holds the counters that rotate the order of addresses.
 #[inline(always)]
 #[expect(
     clippy::too_many_arguments,

@@ -84,8 +84,9 @@ impl<'s> FamilySteering<'s> {
         Some(snapshot.addresses_for_client(self.route, &choice, &self.mapping, self.address_source, rotation))
     }
 
-    /// Returns the lowest TTL among this family's addresses in the chosen cluster and the `listed` ones, or
-    /// `None` if it has no addresses there.
+    /// Returns the TTL for an HTTPS, SVCB or SRV answer in one address family: the lowest among the client's
+    /// addresses in its chosen cluster and in the other clusters `listed` in the answer. Returns `None` if
+    /// they have no addresses in this family.
     fn lowest_ttl_secs(&self, ctx: &QueryContext<'s>, listed: &[ClusterId], rotation: u32) -> Option<u32> {
         let chosen = self.choice.map(|choice| choice.cluster);
         let others = listed.iter().copied().filter(|id| Some(*id) != chosen);

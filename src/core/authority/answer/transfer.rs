@@ -151,7 +151,7 @@ fn parse_client_serial(message: &[u8], query: &Query) -> Option<u32> {
     read_soa_serial(message.get(offset + 10..offset + 10 + rdata_len)?).filter(|_| is_soa)
 }
 
-/// Encodes the SOA record of `version` as a transfer part of its own.
+/// Encodes the SOA record of a zone `version` for sending in a zone transfer, which starts and ends with it.
 fn soa_part(version: &ZoneVersion) -> TransferPart {
     TransferPart::Soa(transfer_data::encode_record(version.soa()).into())
 }

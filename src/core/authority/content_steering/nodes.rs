@@ -54,8 +54,8 @@ pub(super) struct NodeRanker<'s> {
 }
 
 impl NodeRanker<'_> {
-    /// Returns whether the player can stay on a node: the node is in rotation, or it is drained but healthy,
-    /// and the player is not yet due to leave.
+    /// Returns whether a video player (Content Steering) can stay on a node: the node is in rotation, or it
+    /// is drained but healthy, and the player is not yet due to leave.
     pub(super) fn keeps_player(&self, cluster: ClusterId, node: usize) -> bool {
         let pools = &self.pools[usize::from(cluster.0)];
         let pool = &pools.pools[usize::from(self.route.kind)];
@@ -67,8 +67,9 @@ impl NodeRanker<'_> {
         pool.slots[node] > 0 || (is_drained_but_up() && !self.schedule.is_drain_due(own_override, self.now))
     }
 
-    /// Replaces each cluster in `ranking` with its nodes. A cluster whose nodes have no hostnames, such as a
-    /// CDN, remains one pathway. `current` is the pathway that the player uses.
+    /// Replaces each cluster in a video player's Content Steering `ranking` with the cluster's nodes. A
+    /// cluster whose nodes have no hostnames, such as a CDN, remains one entry. `current` is the cluster or
+    /// node that the player uses now.
     pub(super) fn expand_clusters(&self, ranking: &mut PathwayRanking, current: Option<Pathway>) {
         let (mut available, mut unavailable) = (Vec::new(), Vec::new());
         for (index, (pathway, host)) in ranking.available.iter().enumerate() {
@@ -102,9 +103,9 @@ impl NodeRanker<'_> {
         (ranking.available, ranking.unavailable) = (available, unavailable);
     }
 
-    /// Returns the best nodes of the cluster whose hostname is `cluster_host`, with their own hostnames.
-    /// Equally suitable nodes are in the order of the player's slot, which divides players among nodes by
-    /// weight.
+    /// Ranks the nodes of a cluster for a video player (Content Steering), and returns the best with their
+    /// own hostnames. `cluster_host` is the cluster's hostname, and `current_node` the node that the player
+    /// uses. Ties are ordered by the player's hash slot, which divides players among nodes by weight.
     fn rank_nodes(
         &self,
         cluster: ClusterId,
@@ -157,12 +158,13 @@ impl NodeRanker<'_> {
         nodes
     }
 
-    /// Returns the address family of the route's pools.
+    /// Returns the address family in which the nodes are ranked for the video player.
     fn family(&self) -> IpFamily {
         self.snapshot.plan.pool_kind(self.route).family
     }
 
-    /// Returns the index of the node that each of a cluster's addresses in the route's family belongs to.
+    /// Returns, for each of a cluster's addresses in the address family being ranked, the index of the node
+    /// that has the address.
     fn member_nodes(&self, cluster: ClusterId) -> Vec<usize> {
         let (nodes, family) = (&self.snapshot.plan.inventory.cluster(cluster).nodes, self.family());
         let addresses = nodes
@@ -173,8 +175,8 @@ impl NodeRanker<'_> {
         members.map(|(index, _)| index).take(FAMILY_ADDRESSES_MAX).collect()
     }
 
-    /// Returns the seconds, at least 1, until a suspect node is declared up or down. Returns `None` if
-    /// `pathway` is not a suspect node.
+    /// Returns the seconds, at least 1, until health checks declare a suspect node up or down. Returns `None`
+    /// if `pathway`, the cluster or node that a video player loads from, is not a suspect node.
     fn secs_until_verdict(&self, pathway: Pathway) -> Option<u32> {
         // Regional pools have no targets.
         let targets = self.snapshot.pools[usize::from(pathway.cluster.0)].targets.iter();

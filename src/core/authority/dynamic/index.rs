@@ -72,8 +72,9 @@ impl NameIndex {
         endpoints
     }
 
-    /// Returns the largest number of nodes in `family` that the records written by `cluster` put into one
-    /// inventory cluster, for comparison with the per-cluster limit.
+    /// Returns the size of the largest set of nodes in `family` that `cluster` has registered by DNS UPDATE,
+    /// for comparison with the limit on nodes per cluster. Name patterns with their own health check have
+    /// separate sets.
     pub(crate) fn largest_pool_size(
         &self,
         config: &DynamicZoneConfig,
@@ -109,7 +110,8 @@ impl NameIndex {
         (after, peak_count != initial_count || peak_count != self.by_endpoint.size())
     }
 
-    /// Indexes `name` under `nodes`, and returns the shared copy of that set.
+    /// Records that the dynamic name `name` is served by `nodes`. Returns the copy of that set that all names
+    /// with the same nodes share.
     fn add_name(&mut self, name: &Name, nodes: NodeSet) -> Arc<NodeSet> {
         let existing =
             self.names.get_key_value(&nodes).map(|(nodes, names)| (Arc::clone(nodes), names.clone()));
@@ -156,7 +158,8 @@ impl NameIndex {
     }
 }
 
-/// Returns the `by_endpoint` index key of each endpoint in `nodes`: service index, cluster name and endpoint.
+/// Returns the keys under which a dynamic name's `nodes` are indexed in `by_endpoint`, one per node: the
+/// service index, the cluster name, and the node's address or load balancer.
 fn endpoint_keys(nodes: &NodeSet) -> impl Iterator<Item = (usize, Arc<str>, NodeEndpoint)> {
     nodes.endpoints.iter().map(|(cluster, endpoint)| (nodes.service, Arc::clone(cluster), endpoint.clone()))
 }

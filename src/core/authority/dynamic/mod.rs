@@ -44,7 +44,8 @@ pub struct DynamicZones {
 }
 
 impl DynamicZones {
-    /// Builds the zones from the records in `journal`, served as `plan` specifies.
+    /// Builds the dynamic zones from `journal`, the stored DNS UPDATE writes, with the zone settings of the
+    /// compiled configuration `plan`.
     pub fn from_journal(journal: &RecordJournal, plan: &Plan) -> DynamicZones {
         let mut zones = DynamicZones::default();
         zones.apply_plan(plan);
@@ -69,8 +70,9 @@ impl DynamicZones {
         self.zones.values()
     }
 
-    /// Applies the dynamic zone settings of `plan`. Rebuilds a zone only if its records are now served
-    /// differently.
+    /// Applies the dynamic zone settings of the compiled configuration `plan`, and creates zones that are
+    /// new. Rebuilds a zone only if that changes which stored records are served, their nodes, or the
+    /// NSEC/NSEC3 method.
     pub(crate) fn apply_plan(&mut self, plan: &Plan) {
         for served in plan.served_zones.iter().filter(|served| served.dynamic.is_some()) {
             self.zones
@@ -95,8 +97,9 @@ impl DynamicZones {
             .apply_write(write, journal_head)
     }
 
-    /// Describes the dynamic records that are served under the plan `before` but not under `after`. Returns
-    /// one message per zone, writer (a cluster or the zone's `keys`) and cause.
+    /// Describes the records from DNS UPDATE that are served under the configuration `before` but not under
+    /// `after`. Returns one message per zone, cause and sender of the updates (a cluster or the zone's
+    /// `keys`).
     pub fn describe_lost_records(&self, before: &Plan, after: &Plan) -> Vec<String> {
         let mut counts: BTreeMap<(&Name, &RrsetWriter, UnservedReason), usize> = BTreeMap::new();
         for (origin, zone) in &self.zones {
@@ -130,7 +133,8 @@ impl DynamicZones {
         counts.into_iter().map(format_warning).collect()
     }
 
-    /// Returns `plan` with the addresses that each cluster registered by UPDATE as that cluster's nodes.
+    /// Returns the compiled configuration `plan` with the addresses that each cluster registered by DNS
+    /// UPDATE as that cluster's nodes.
     pub fn plan_with_dynamic_nodes(&self, plan: &Arc<Plan>) -> Arc<Plan> {
         let mut changes = Vec::new();
         for served in &plan.served_zones {
@@ -157,8 +161,9 @@ impl DynamicZones {
         plan.with_nodes(changes).map_or_else(|| Arc::clone(plan), Arc::new)
     }
 
-    /// Returns a warning for each cluster whose stored dynamic records would exceed the limit on probed nodes
-    /// per address family under `plan`. Checks only zones whose records `plan` serves differently.
+    /// Returns a warning for each cluster whose records from DNS UPDATE would exceed the limit on
+    /// health-checked nodes per address family under the new configuration `plan`. Checks only zones in which
+    /// `plan` changes which records are served or how they are probed.
     pub fn describe_pool_overflows(&self, plan: &Plan) -> Vec<String> {
         let mut warnings = Vec::new();
         for served in &plan.served_zones {

@@ -56,7 +56,9 @@ pub enum UnservedReason {
 }
 
 impl UnservedReason {
-    /// Returns why the zone's configuration prevents serving a write, or `None` if it does not.
+    /// Returns why the zone's configuration prevents serving an RRset written by DNS UPDATE, such as an
+    /// unknown sending cluster or a disallowed address, or `None` if it does not. `config` is `None` if the
+    /// zone is no longer dynamic.
     pub(crate) fn from_config(
         write: &RrsetWrite,
         config: Option<&DynamicZoneConfig>,
@@ -171,7 +173,8 @@ impl NameEntry {
     }
 }
 
-/// Returns the RRset without the records that are not served, or `None` if none remain.
+/// Returns an RRset written by DNS UPDATE without the records that are not served, because they are malformed
+/// or their address is outside the zone's allowed `networks`. Returns `None` if none remain.
 fn filter_served_records(write: &RrsetWrite, config: &DynamicZoneConfig) -> Option<Arc<RrsetWrite>> {
     let mut filtered = write.clone();
     filtered.rdatas.retain(|rdata| screen_record(&write.key, rdata, config).is_none());

@@ -24,7 +24,8 @@ pub struct NodeEndpoint {
 }
 
 impl NodeEndpoint {
-    /// Returns the address family of this endpoint's IP address, which is a placeholder for a load balancer.
+    /// Returns the address family of this dynamically registered node. A load balancer is known only by host
+    /// name, so the family of its dummy IP address is returned.
     pub fn family(&self) -> IpFamily {
         IpFamily::from_address(self.ip)
     }
@@ -84,7 +85,8 @@ impl NodeEndpoint {
     }
 }
 
-/// Formats labels as part of a node key, with at most `len_max` characters.
+/// Joins DNS labels with `_` for use in a dynamic node's identifier. Replaces bytes other than letters and
+/// digits with `-`, and truncates to `len_max` characters.
 fn format_key_part<'l>(labels: impl Iterator<Item = &'l [u8]>, len_max: usize) -> String {
     let sanitize = |byte: &u8| if byte.is_ascii_alphanumeric() { char::from(*byte) } else { '-' };
     let labels: Vec<String> = labels.map(|label| label.iter().map(sanitize).collect()).collect();
@@ -159,8 +161,8 @@ impl NodeSet {
         matching.map(|(_, endpoint)| endpoint)
     }
 
-    /// Returns which of the cluster's addresses in `family` this name uses, as a mask in which bit n is the
-    /// nth address.
+    /// Returns which of the cluster's addresses in `family` belong to this set (the nodes registered for a
+    /// name by DNS UPDATE), as a mask in which bit n is the nth address.
     pub(crate) fn member_mask(&self, cluster: &Cluster, family: IpFamily) -> u128 {
         let members =
             self.pool_endpoints(cluster, family).filter_map(|endpoint| endpoint.member_index(cluster));

@@ -197,8 +197,8 @@ impl DynamicZone {
         is_known.then(|| self.changed_names.range(version + 1..).map(|(_, name)| name).collect())
     }
 
-    /// Applies the zone's configuration, and rebuilds the zone if that changes how it is served. `None` means
-    /// that the zone is not configured.
+    /// Applies the zone's configuration, and rebuilds the zone if that changes which stored records are
+    /// served, their nodes, or the NSEC/NSEC3 method. `served` is `None` if the zone is no longer configured.
     pub(super) fn apply_config(&mut self, served: Option<&ServedZone>) {
         let config = served.and_then(|served| served.dynamic.clone());
         let denial_method = served
@@ -303,7 +303,8 @@ impl DynamicZone {
         }
     }
 
-    /// Temporarily keeps nodes that an update has just replaced among a name's nodes, until its next write or
+    /// Keeps serving `replaced`, the old addresses or load balancers of `name` that a DNS UPDATE has just
+    /// replaced, together with the new ones. They stay until the name's next write or
     /// [`DynamicZone::remove_replaced_nodes`].
     pub(crate) fn retain_replaced_nodes(&mut self, name: &Name, replaced: &[(Arc<str>, NodeEndpoint)]) {
         let Some(mut entry) = self.entry(name.as_wire()).cloned() else { return };

@@ -79,7 +79,8 @@ impl DynamicZoneExporter<'_> {
     }
 }
 
-/// Returns the RDATA of a steered RRset for a client of unknown location.
+/// Returns the RDATA that `service` gives a client of unknown location, for use in a zone transfer: its
+/// addresses of type `rtype`, or its CNAME target. Fails if the client gets no cluster.
 fn steered_rdatas(service: ServiceView<'_>, rtype: u16) -> Result<Vec<Box<[u8]>>, NoClusterReason> {
     let ServiceView { snapshot, route, .. } = service;
     let client = snapshot.plan.identify_client(route, None, UNKNOWN_CLIENT);

@@ -188,8 +188,10 @@ fn build_content(
     Some((soa, content))
 }
 
-/// Returns a zone's SOA, its other configured records (static and steered), and its signer. Returns `None` in
-/// the same cases as [`build_content`].
+/// Collects the contents of a zone transfer: the zone's SOA, its other configured records (static, and each
+/// service's answer for a client of unknown location), and its signer. `all_up` supplies the answers for
+/// services that are down in `snapshot`. Returns `None`, like [`build_content`], if the zone is not
+/// transferable or its DNSSEC keys are unusable.
 fn collect_configured_records<'s>(
     snapshot: &'s Snapshot,
     all_up: &Snapshot,

@@ -283,7 +283,9 @@ impl SecondaryState {
         }
     }
 
-    /// Returns the secondary's current problem with a zone, if any.
+    /// Returns why the secondary at `address` is out of sync with a zone, such as an old serial or no
+    /// response. Returns `None` if it is in sync or it is too early to tell. `has_other_primaries` means that
+    /// other primaries may serve the zone with their own serials.
     fn diagnose(
         &self,
         zone: &SerialHistory,

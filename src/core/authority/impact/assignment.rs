@@ -39,7 +39,8 @@ impl<C> ClientAssignment<C> {
         }
     }
 
-    /// Returns the cluster, if there is one.
+    /// Returns the cluster that the clients get, whether healthy or served although down (fail open). Returns
+    /// `None` if they get NODATA or SERVFAIL.
     pub(super) fn cluster(self) -> Option<C> {
         match self {
             ClientAssignment::Healthy(cluster) | ClientAssignment::FailOpen(cluster) => Some(cluster),
@@ -175,8 +176,9 @@ impl RouteAssignments {
         RouteAssignments { clusters, served }
     }
 
-    /// Returns the clients that a cluster serves, including those served with down nodes, as masks of slots
-    /// (64 shares of the clients) per cluster preference list.
+    /// Returns the clients that a cluster serves, including those that get its down nodes (fail open). Each
+    /// entry has a cluster preference list and a mask of the hash slots (64 per list) whose clients get this
+    /// cluster.
     pub(super) fn assigned_slots(&self, cluster: ClusterId) -> &[AssignedSlots] {
         &self.served[usize::from(cluster.0)]
     }

@@ -79,9 +79,10 @@ impl<'s> ImpactBaseline<'s> {
         ImpactBaseline::with_cached_weights(before, locations, demand, peak_utilization, |_, _| None)
     }
 
-    /// Assigns all clients of `other`, a snapshot of another plan, to clusters, with the same load per unit
-    /// of demand as this baseline. `ImpactBaseline::new` would scale the load to that plan's own busiest
-    /// cluster, and the two would not be comparable.
+    /// Builds a baseline for failure simulations from `other`, a snapshot of another configuration, by
+    /// assigning all its clients to clusters. Uses the same factor from client demand to load as this
+    /// baseline. `ImpactBaseline::new` would scale the load to that configuration's own busiest cluster, and
+    /// the two would not be comparable.
     pub fn build_comparable<'o>(&self, other: &'o Snapshot, locations: &LocationTable) -> ImpactBaseline<'o> {
         let find_weights = |map: &RoutingMap, ecs| {
             let is_same = |group: &&BaselineGroup<'_>| {
@@ -172,8 +173,9 @@ impl<'s> ImpactBaseline<'s> {
         baseline
     }
 
-    /// Computes each cluster's relative query rate and demand (its client share times that rate) before any
-    /// failure. Scales load so that the busiest cluster is at `peak_utilization` of its capacity.
+    /// Estimates each cluster's traffic before any failure: its share of the clients times their query rate
+    /// relative to the average client, weighted as `demand` specifies. Scales traffic to load so that the
+    /// busiest cluster is at `peak_utilization` of its capacity.
     fn compute_demand(&mut self, demand: &DemandModel, peak_utilization: f64) {
         let plan = &*self.before.plan;
         let space = |id: ClusterId| -> f64 {
@@ -219,14 +221,16 @@ impl<'s> ImpactBaseline<'s> {
         };
     }
 
-    /// Returns the load of each cluster, in units of `capacity`, in another snapshot of the same plan. Empty
-    /// if no cluster with a capacity has demand.
+    /// Returns the estimated load of each cluster, in the unit of its `capacity` setting, given the node
+    /// health in `snapshot`, which must have the baseline's configuration. Empty if no cluster with a
+    /// capacity has any traffic.
     pub fn cluster_loads(&self, snapshot: &Snapshot) -> Vec<f64> {
         let Some(load_per_demand) = self.load_per_demand else { return Vec::new() };
         self.compute_cluster_demand(snapshot).iter().map(|demand| demand * load_per_demand).collect()
     }
 
-    /// Returns the demand at each cluster if clients are assigned according to `snapshot`.
+    /// Returns the estimated client traffic that each cluster receives, by cluster ID, if clusters are chosen
+    /// according to the health in `snapshot`.
     fn compute_cluster_demand(&self, snapshot: &Snapshot) -> Vec<f64> {
         let plan = &*self.before.plan;
         let mut demand = vec![0.0; plan.inventory.clusters.len()];
@@ -248,8 +252,8 @@ impl<'s> ImpactBaseline<'s> {
         demand
     }
 
-    /// Returns the demand of a service group's clients for each cluster preference list (by index) and slot
-    /// (one of 64 shares of that list's clients). Counts only clients that get an answer.
+    /// Estimates the traffic of a group of services for each cluster preference list (by index) and each of
+    /// the 64 hash slots of that list's clients. Counts only clients that get an answer before the failure.
     fn compute_slot_demand(&self, group: &BaselineGroup<'_>) -> Vec<(u32, [f64; SLOTS as usize])> {
         let lists = self.before.plan.maps[usize::from(group.route.map)].policy_map.lists.iter().zip(0..);
         let assigner = SlotAssigner::new(self.before, group.route);
@@ -272,8 +276,9 @@ impl<'s> ImpactBaseline<'s> {
         self.query_rates[usize::from(cluster.0)]
     }
 
-    /// Reports the effect of `after`, a snapshot of the same plan with more nodes down. `rebalanced` is that
-    /// snapshot after rebalancing, or `None` if load balancing is disabled.
+    /// Reports which clients move, lose their answer or overload a cluster in a simulated failure. `after` is
+    /// a snapshot of the baseline's configuration with more nodes down. `rebalanced` is that snapshot after
+    /// load balancing, or `None` if load balancing is disabled.
     pub fn compute_impact(&self, after: &Snapshot, rebalanced: Option<&Snapshot>) -> ImpactReport {
         let plan = &*self.before.plan;
         let changed = self.changed_clusters(after);
@@ -374,8 +379,9 @@ impl<'s> ImpactBaseline<'s> {
         self.before.plan.inventory.ids().filter(|id| pools(self.before, id) != pools(after, id)).collect()
     }
 
-    /// Adds the effect of a service group's `flows` (clients that a failure moves) to `score`. Also shifts
-    /// their demand in `immediate`, each cluster's demand right after the failure.
+    /// Adds the effect of `flows`, the clients of a group of services that a failure moves between clusters,
+    /// to the failure's severity `score`. Also moves their traffic in `immediate`, which holds each cluster's
+    /// demand right after the failure.
     fn accumulate_flows(
         &self,
         group: &BaselineGroup<'_>,
@@ -416,8 +422,9 @@ impl<'s> ImpactBaseline<'s> {
         }
     }
 
-    /// Returns the demand of a service group's clients as a multiple of the group's configured `demand`: each
-    /// cluster's share of those clients times its relative query rate, summed.
+    /// Returns the factor by which a group of services' estimated traffic differs from its configured
+    /// `demand`, because clients of different clusters query at different rates. This is the mean of the
+    /// clusters' relative query rates, weighted by their share of the group's clients.
     fn relative_group_demand(&self, group: &BaselineGroup<'_>) -> f64 {
         group.cluster_shares.iter().zip(&self.query_rates).map(|(share, rate)| share * rate).sum()
     }
@@ -564,7 +571,8 @@ impl<'s> ImpactBaseline<'s> {
         touched.into_iter().filter_map(describe).collect()
     }
 
-    /// Returns the addresses of a cluster that left rotation, as concatenated bytes.
+    /// Returns the addresses of cluster `id` that the service behind `route` serves before a simulated
+    /// failure but not `after` it, as concatenated bytes.
     fn removed_addresses(&self, route: &ServiceRoute, id: ClusterId, after: &Snapshot) -> Vec<u8> {
         let [old, new] = [self.before, after].map(|snapshot| &snapshot.pool(id, route).sets);
         let members = self.before.plan.inventory.cluster(id).members(route.family);

@@ -33,7 +33,7 @@ impl ClientShare {
         }
     }
 
-    /// Adds another share.
+    /// Adds the IPv4 and IPv6 client fractions of `other` to these.
     pub(crate) fn add(&mut self, other: ClientShare) {
         self.v4 += other.v4;
         self.v6 += other.v6;
@@ -115,7 +115,7 @@ impl ClientWeights {
 }
 
 impl ClientShare {
-    /// Returns a mutable reference to the share of one family.
+    /// Returns a mutable reference to the fraction of IPv4 or IPv6 clients, as selected by `family`.
     pub(super) fn family_mut(&mut self, family: IpFamily) -> &mut f64 {
         match family {
             IpFamily::V4 => &mut self.v4,

@@ -33,11 +33,11 @@ pub struct MonitoredQuery<'s> {
     pub client: Option<(IpAddr, u8)>,
 }
 
-/// Selects queries, across several services, whose answers currently contain one of the `failed` addresses
-/// when `resolver` sends them.
+/// Selects queries to monitor during a failover drill, across several services, whose answers currently
+/// contain one of the `failed` addresses when `resolver` sends them.
 ///
-/// The exposed names of clusters and nodes (`expose`) are used only if no service has the addresses. Such a
-/// name has no other cluster, so it keeps returning the addresses of a failed one.
+/// The per-cluster and per-node names that `expose` creates are used only if no service has the addresses.
+/// Such a name has no other cluster, so it keeps returning the addresses of a failed one.
 pub fn select_monitored_queries<'s>(
     snapshot: &'s Snapshot,
     failed: &[IpAddr],
@@ -49,8 +49,9 @@ pub fn select_monitored_queries<'s>(
     if queries.is_empty() { select_queries_for_routes(snapshot, exposed, failed, resolver) } else { queries }
 }
 
-/// Selects queries to monitor whose answers currently contain one of the `failed` addresses when `resolver`
-/// sends them. Like [`select_monitored_queries`], but only considers the services of `routes`.
+/// Selects queries to monitor during a failover drill, whose answers currently contain one of the `failed`
+/// addresses when `resolver` sends them. Like [`select_monitored_queries`], but only considers the services
+/// of `routes`.
 fn select_queries_for_routes<'s>(
     snapshot: &Snapshot,
     routes: Vec<&'s ServiceRoute>,
@@ -200,7 +201,7 @@ pub fn describe_names_losing_answers(before: &Snapshot, after: &Snapshot) -> Vec
     ["A", "AAAA", "CNAME"].into_iter().filter_map(describe).collect()
 }
 
-/// Returns whether some clients of a service get an answer `before` but not `after`.
+/// Returns whether some clients of a service get a healthy cluster in the state `before` but none in `after`.
 fn loses_answer(before: ServiceView<'_>, after: ServiceView<'_>) -> bool {
     let lists = &before.snapshot.plan.maps[usize::from(before.route.map)].policy_map.lists;
     // All slots of a list agree on whether any cluster answers.

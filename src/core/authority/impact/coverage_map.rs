@@ -104,6 +104,7 @@ impl UnusedReason {
 }
 
 impl Serialize for UnusedReason {
+    /// Serializes the reason why a cluster has almost no clients as its description for operators.
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.serialize_str(self.description())
     }
@@ -184,7 +185,8 @@ impl AreaTotals {
 }
 
 impl CoverageMap {
-    /// Adds a hint that clients are located only by country, which may be why a cluster is unused.
+    /// Changes the explanation for each cluster that is unused because others are always preferred, to add
+    /// that clients are geolocated only by country, which may be the cause.
     pub fn with_country_only_hint(mut self) -> CoverageMap {
         let unused = self.clusters.iter_mut().filter_map(|served| served.unused.as_mut());
         unused.filter(|reason| **reason == UnusedReason::Outranked).for_each(|reason| {
@@ -193,8 +195,9 @@ impl CoverageMap {
         self
     }
 
-    /// Computes which cluster currently serves each country and world grid cell on one route, and where
-    /// queries come from. `recent_clients` are the addresses of recent queries for any service.
+    /// Computes which cluster currently serves each country and world grid cell for one service and address
+    /// family (`route`), and where queries come from. `recent_clients` are the addresses of recent queries
+    /// for any service.
     pub fn new(
         snapshot: &Snapshot,
         route: &ServiceRoute,

@@ -71,8 +71,8 @@ pub struct ClientGroup {
 }
 
 impl ClientGroup {
-    /// Groups the services of a plan whose clients always get the same cluster choice, so that each group is
-    /// evaluated once. Excludes dynamic zones.
+    /// Groups the configured services that always choose the same cluster for the same client, so that a
+    /// simulation evaluates each group once. Excludes dynamic zones.
     pub(crate) fn collect_static(plan: &Plan) -> Vec<ClientGroup> {
         let (mut groups, mut indexes) = (Vec::new(), HashMap::new());
         for route in plan
@@ -100,8 +100,9 @@ impl ClientGroup {
         groups
     }
 
-    /// Groups the steered names of dynamic zones that behave alike in all `snapshots`, so that each group is
-    /// evaluated once. The grouping depends on health: see [`collect_name_groups`].
+    /// Groups the names registered by DNS UPDATE that send their clients to the same clusters in all
+    /// `snapshots`, so that a simulation evaluates each group once. The grouping depends on health: see
+    /// [`collect_name_groups`].
     pub fn collect_dynamic(snapshots: &[&Snapshot]) -> Vec<ClientGroup> {
         let mut groups = collect_name_groups(snapshots);
         let total: usize = groups.iter().map(|group| group.count).sum();
@@ -228,7 +229,9 @@ struct ClusterNodeFlags {
 }
 
 impl ClusterNodeFlags {
-    /// Records whether any node of a cluster is overridden, and which nodes are up or failed by a drill.
+    /// Summarizes a cluster's health state (`pools`), to explain why clients are sent elsewhere: whether an
+    /// operator has overridden any node, which addresses are up, and which are marked as failed by a failover
+    /// drill.
     fn from_pools(pools: &ClusterPools) -> ClusterNodeFlags {
         let is_drilled = |state: &TargetState| {
             state.local_verdict.current_cause().is_some_and(|cause| cause.layer == DRILL_LAYER)

@@ -31,8 +31,8 @@ pub struct ClusterEstimate {
     pub utilization: Option<f64>,
 }
 
-/// Estimates where clients go when `before` becomes `after`. `after` must have the same plan and fewer nodes
-/// in rotation.
+/// Estimates which clusters clients fail over to when the serving state `before` becomes `after`. `after`
+/// must have the same configuration and fewer nodes in rotation.
 pub fn estimate_failover(before: &Snapshot, after: &Snapshot) -> FailoverEstimate {
     let plan = &*before.plan;
     let client_groups =

@@ -9,8 +9,9 @@ use crate::authority::snapshot::view::ServiceView;
 use crate::steering::choose::PoolStatus;
 use crate::topology::cluster::ClusterId;
 
-/// Returns the clusters whose drained nodes a service or a dynamic name returns to some clients. A cluster's
-/// own name (`expose`) does not count, because it never has another cluster.
+/// Returns the clusters that an operator has drained, but whose nodes a service or a dynamic name still
+/// returns to some clients as a last resort. A cluster's own name (`expose`) does not count, because it never
+/// has another cluster.
 pub(crate) fn find_last_resort_clusters(snapshot: &Snapshot) -> BTreeSet<ClusterId> {
     let plan = &*snapshot.plan;
     let (mut clusters, mut seen) = (BTreeSet::new(), HashSet::new());
@@ -26,7 +27,8 @@ pub(crate) fn find_last_resort_clusters(snapshot: &Snapshot) -> BTreeSet<Cluster
     clusters
 }
 
-/// Adds to `clusters` each drained cluster that `service` chooses for some of its clients.
+/// Adds to `clusters` each cluster that an operator has drained but that `service` still chooses for some
+/// clients, as a last resort.
 fn add_drained_choices(service: ServiceView<'_>, clusters: &mut BTreeSet<ClusterId>) {
     let ServiceView { snapshot, route, .. } = service;
     let map = &snapshot.plan.maps[usize::from(route.map)];

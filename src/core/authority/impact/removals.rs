@@ -64,7 +64,8 @@ struct ServedRecords<'z> {
 }
 
 impl DynamicFilter {
-    /// Returns the records of `zone` that these settings would serve.
+    /// Returns the names and cluster addresses, among those stored in `zone` by DNS UPDATE, that would be
+    /// served with this filter's allowed clusters and `networks`.
     fn select_served_records<'z>(&self, zone: &'z DynamicZone) -> ServedRecords<'z> {
         let networks: Vec<Prefix> =
             self.networks.iter().filter_map(|network| Prefix::parse(network)).collect();
@@ -88,8 +89,9 @@ impl DynamicFilter {
 }
 
 impl RemovalBaseline {
-    /// Summarizes the services, cluster address counts and dynamic zone filters of `plan`, so that a later
-    /// reload can be checked for destructive removals.
+    /// Summarizes a compiled configuration so that a later reload can be checked for destructive removals:
+    /// its services, its clusters' address counts, and the settings that decide which dynamic records are
+    /// served.
     pub fn from_plan(plan: &Plan) -> RemovalBaseline {
         let mut baseline = RemovalBaseline::default();
         let (mut used, mut zones) =
@@ -188,9 +190,9 @@ impl RemovalBaseline {
         }
     }
 
-    /// Returns the services that the new `plan` no longer answers, and which removals of services, clusters
-    /// or addresses are large enough to be destructive. `self` summarizes the old configuration, and `next`
-    /// summarizes `plan`.
+    /// Returns the services that the new configuration (`plan`) no longer answers, and which removals of
+    /// services, clusters or addresses are large enough to count as destructive. `self` summarizes the old
+    /// configuration, and `next` the new one.
     pub fn find_removals(&self, next: &RemovalBaseline, plan: &Plan) -> RemovalReport {
         let (mut services, mut is_destructive) = (Vec::new(), false);
         for (zone, names) in &self.services {
@@ -262,7 +264,8 @@ pub struct RemovalReport {
 }
 
 impl RemovalReport {
-    /// Describes the destructive removals in one message, or returns `None` if there are none.
+    /// Describes in one message the services, clusters and addresses whose removal makes a reload
+    /// destructive, or returns `None` if there are none.
     pub fn destructive_summary(&self) -> Option<String> {
         let more = self.destructive.len().saturating_sub(LISTED_NAMES_MAX);
         let mut message =

@@ -216,7 +216,8 @@ impl ServiceImpact {
 const FULL_UTILIZATION: f64 = 1.0 + 1e-9;
 
 impl DegradedCluster {
-    /// Returns the node whose client share grows the most, and the growth factor.
+    /// Returns the remaining node whose share of the clients grows the most when other nodes of the cluster
+    /// fail, and the growth factor.
     pub fn largest_node_increase(&self) -> Option<(&NodeShare, f64)> {
         let grown = self.nodes.iter().filter(|node| node.after > 0.0 && node.before > 0.0);
         grown.map(|node| (node, node.after / node.before)).max_by(|a, b| a.1.total_cmp(&b.1))

@@ -258,7 +258,8 @@ pub(super) fn format_move(
     text
 }
 
-/// Returns the display text for an outcome label. The labels themselves are released JSON values.
+/// Returns the display text for a label that says what clients get, such as `answered`. Only the fail-open
+/// label is reworded; the labels themselves are released JSON values and cannot change.
 pub(super) fn describe_outcome(label: &str) -> &str {
     if label == FAIL_OPEN_LABEL { "fail open" } else { label }
 }
@@ -278,8 +279,8 @@ pub(super) fn format_percentiles(percentiles: WeightedPercentiles, unit: &str) -
     )
 }
 
-/// Formats the share of a cluster's answers that lose a node, and the largest load increase of a remaining
-/// node.
+/// Formats a report line for a cluster in which some nodes fail: the share of its answers that included a
+/// failed node, and the largest traffic increase on a remaining node.
 fn format_degraded_cluster(degraded: &DegradedCluster) -> String {
     let busiest = match degraded.largest_node_increase() {
         Some((node, factor)) => {

@@ -8,10 +8,10 @@ use crate::dns::wire::qname::QueryName;
 use crate::topology::cluster::ClusterId;
 
 impl ServiceRoute {
-    /// Returns how long caches can return a node on this route after it has left rotation.
-    ///
-    /// The TTL of a service with external targets counts twice. Its cached CNAME leads to a name that cannot
-    /// point to a CDN, and so may return the node until that CNAME has expired.
+    /// Returns how long DNS caches can still return one of this service's nodes after it has left rotation.
+    /// This is the TTL, or twice the TTL if the service steers by CNAME because it may select a CDN: its
+    /// cached CNAME leads to a name that cannot point to a CDN, and so may return the node until that CNAME
+    /// has expired.
     pub(crate) fn cache_time(&self) -> Duration {
         let ttl = Duration::from_secs(self.ttl_secs.into());
         if self.role == RouteRole::Alias { 2 * ttl } else { ttl }
@@ -20,16 +20,15 @@ impl ServiceRoute {
 
 impl Plan {
     /// Returns how long caches can return a node of the cluster after it has left rotation: the longest TTL
-    /// of the services that may choose the cluster, including dynamic and exposed names. Zero if there are
-    /// none.
-    ///
-    /// The TTL of a service with external targets counts twice.
+    /// of the services that may choose the cluster, including dynamic names and those that `expose` creates,
+    /// or zero if there are none. The TTL of a service that may select a CDN counts twice, because its CNAME
+    /// is cached too.
     pub fn max_ttl_for_cluster(&self, id: ClusterId) -> Duration {
         self.routes_to_cluster(id).map(ServiceRoute::cache_time).max().unwrap_or_default()
     }
 
-    /// Returns whether Content Steering can send players to the cluster: the zone of one of its services has
-    /// the name `<cluster>.<zone>`.
+    /// Returns whether Content Steering can send video players to the cluster, which needs a hostname for it:
+    /// the zone of one of its services has the name `<cluster>.<zone>`.
     pub(crate) fn has_pathway_to_cluster(&self, id: ClusterId) -> bool {
         let steering_routes = self.routes_to_cluster(id).filter(|route| route.is_steering());
         let zones: BTreeSet<u32> = steering_routes.map(|route| route.zone).collect();
@@ -40,7 +39,8 @@ impl Plan {
             .any(|name| self.zones.has_exact_name(&QueryName::from_wire(name.as_wire())))
     }
 
-    /// Iterates over the routes that may choose the cluster, by policy or as their fallback.
+    /// Iterates over the services that may choose the cluster, by policy or as their fallback. Yields one
+    /// route (compiled steering settings) per service and address family.
     fn routes_to_cluster(&self, id: ClusterId) -> impl Iterator<Item = &ServiceRoute> {
         let may_choose: Vec<bool> = self.maps.iter().map(|map| map.candidates.contains(&id)).collect();
         self.routes.iter().filter(move |route| {

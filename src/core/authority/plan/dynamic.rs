@@ -57,8 +57,9 @@ pub struct DynamicService {
 }
 
 impl DynamicService {
-    /// Returns the ID of the cluster that holds this service's nodes from `writer`, the name of a cluster
-    /// that registers addresses by DNS UPDATE.
+    /// Returns the ID of the cluster that holds the addresses that `writer` registers for this service by DNS
+    /// UPDATE. `writer` is the configured name of the sending cluster. Returns `None` if the service does not
+    /// use it.
     pub(crate) fn cluster_for_writer(&self, writer: &str) -> Option<ClusterId> {
         self.clusters.iter().find(|(key, _)| **key == *writer).map(|(_, id)| *id)
     }
@@ -121,8 +122,9 @@ impl DynamicZoneConfig {
         best.map_or(0, |(index, _)| index)
     }
 
-    /// Returns the inventory clusters whose nodes are registered by UPDATE in this zone, each with the name
-    /// of the cluster that sends those updates.
+    /// Returns the IDs of the clusters that hold the nodes registered by DNS UPDATE in this zone, each with
+    /// the configured name of the cluster that sends those updates. One sender can have several IDs, for
+    /// different services.
     pub(crate) fn inventory_clusters(&self) -> BTreeMap<ClusterId, &Arc<str>> {
         self.services.iter().flat_map(|service| &service.clusters).map(|(key, id)| (*id, key)).collect()
     }
@@ -134,13 +136,16 @@ impl DynamicZoneConfig {
         write.key.writer.cluster().is_some() && cname_target(write).is_some_and(is_listed)
     }
 
-    /// Returns whether stored records may need more probed nodes under this configuration than when they were
-    /// accepted, because it has load balancers or a name pattern that probes each name separately.
+    /// Returns whether records already stored by DNS UPDATE may turn into more health-checked nodes under
+    /// this configuration than when they were accepted, and so exceed the limit. That is possible if it
+    /// allows CNAMEs to load balancers, or has a name pattern that probes an address separately for each
+    /// name.
     pub fn may_multiply_nodes(&self) -> bool {
         !self.load_balancers.is_empty() || self.services.iter().any(|service| service.has_probes_per_name)
     }
 
-    /// Returns whether both configurations serve the same records, with the same nodes for each name.
+    /// Returns whether both configurations serve the same subset of the records stored by DNS UPDATE, with
+    /// the same nodes for each name, so that a reload need not rebuild the zone.
     pub(crate) fn serves_same_records(&self, other: &DynamicZoneConfig) -> bool {
         let inputs = |config: &DynamicZoneConfig| {
             let writers: Vec<_> = config.clusters.iter().map(|cluster| Arc::clone(&cluster.key)).collect();
@@ -184,8 +189,8 @@ impl Plan {
         self.served_zones.iter().any(|zone| zone.dynamic.is_some())
     }
 
-    /// Returns whether both Plans come from the same configuration load, so that they differ at most in
-    /// dynamic addresses.
+    /// Returns whether both compiled configurations come from the same load of the configuration files, so
+    /// that they differ at most in the addresses registered by DNS UPDATE.
     pub fn is_from_same_load(&self, other: &Plan) -> bool {
         Arc::ptr_eq(&self.zones, &other.zones)
     }

@@ -128,6 +128,7 @@ pub struct GitCommit {
 }
 
 impl std::fmt::Display for GitCommit {
+    /// Writes the commit ID, followed by ` modified` if the configuration has uncommitted changes.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let modified = if self.is_modified { " modified" } else { "" };
         write!(f, "{}{modified}", self.id)

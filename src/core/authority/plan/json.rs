@@ -76,7 +76,8 @@ impl Plan {
         })
     }
 
-    /// Describes a rule's clients and cluster order. Each group ordered by distance becomes a nested array.
+    /// Serializes a steering policy rule: which clients it matches, and their clusters in order of
+    /// preference. Clusters that are ordered among themselves by distance become a nested array.
     fn rule_to_json(&self, rule: &PolicyRule) -> Value {
         let (order_key, clusters) = match &rule.order {
             RuleOrder::Prefer(clusters) => ("prefer", clusters),
@@ -178,8 +179,8 @@ fn client_match_to_json(from: &ClientMatch) -> Value {
     keys.into()
 }
 
-/// Serializes a node. The only node of an external target has no addresses of its own, so `has_addresses` is
-/// false for it.
+/// Serializes a node's name, addresses, weight and configured override. `has_addresses` is false for the
+/// single node that represents an external target such as a CDN, which has no addresses of its own.
 fn node_to_json(node: &Node, has_addresses: bool) -> Value {
     let addresses = node.addresses.iter().filter(|_| has_addresses).map(|address| json!(address.ip));
     json!({

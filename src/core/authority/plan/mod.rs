@@ -201,13 +201,14 @@ pub enum RouteRole {
 }
 
 impl ServiceRoute {
-    /// Returns whether the route decides which cluster clients go to. It does not if it belongs to one
-    /// cluster's own name, or if a CNAME has already chosen the cluster.
+    /// Returns whether queries for this service and address family choose among clusters. They do not if the
+    /// name belongs to a single cluster, or if a CNAME has already chosen the cluster.
     pub fn is_steering(&self) -> bool {
         self.role != RouteRole::Passive
     }
 
-    /// Returns the record type in which this service's cluster choice is answered: `A`, `AAAA` or `CNAME`.
+    /// Returns the record type that this service answers with: `CNAME` if it steers clients by CNAME,
+    /// otherwise `A` or `AAAA`, by address family.
     pub fn rtype_name(&self) -> &'static str {
         if self.role == RouteRole::Alias { "CNAME" } else { self.family.rtype() }
     }
@@ -292,15 +293,17 @@ impl Plan {
         &self.routes[id.0 as usize]
     }
 
-    /// Returns a cache key for a route's cluster choices. Routes with equal keys choose the same cluster for
-    /// the same client.
+    /// Returns a cache key made of everything that determines which cluster a service chooses in one address
+    /// family (`route`). Services with equal keys choose the same cluster for the same client.
     pub fn choice_key(&self, route: &ServiceRoute) -> ChoiceKey {
         let inputs = |route: &ServiceRoute| (route.map, route.kind);
         let other_family = route.other_family.map(|id| inputs(self.route(id)));
         ChoiceKey { this_family: inputs(route), other_family, all_down: route.all_down }
     }
 
-    /// Returns the TTL of the NODATA response for a route whose address family is down.
+    /// Returns the negative TTL for the NODATA response that a service gives while it is down in only one
+    /// address family, that of `route`. It is the lowest of `FAMILY_DOWN_TTL_SECS`, the service's TTL and the
+    /// zone's negative TTL.
     pub(crate) fn family_down_ttl_secs(&self, route: &ServiceRoute) -> u32 {
         let soa = self.served_zones[route.zone as usize].soa.as_ref();
         let zone_ttl_secs = soa.map_or(0, |soa| negative_ttl_secs(soa.ttl_secs, &soa.rdata));
@@ -541,8 +544,9 @@ fn configure_external_targets(
     }
 }
 
-/// Groups the routes that choose a cluster, so that those with the same map and node selection settings
-/// (`PoolKind`), which are always down together, share a group. Stores each route's group index in the route.
+/// Groups the services that are always down together, because in one address family they have the same
+/// client-to-cluster map and node selection settings (`PoolKind`). `routes` has one entry per service and
+/// family; each that chooses a cluster gets its group's index stored in it.
 fn build_service_groups(
     services: &[Service],
     routes: &mut [ServiceRoute],

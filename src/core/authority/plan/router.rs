@@ -50,8 +50,8 @@ fn map_spec_for_service(
     (!candidates.is_empty()).then_some(MapSpec { policy: service.policy, candidates })
 }
 
-/// Returns the policy and candidate clusters of each distinct client-to-cluster map that a Plan compiled from
-/// `input` needs.
+/// Returns the policy and candidate clusters of each distinct client-to-cluster map that the services in the
+/// configuration `input` need.
 pub fn collect_map_specs(input: &PlanInput) -> Vec<MapSpec> {
     let services = input.zones.iter().flat_map(|zone| &zone.services);
     let all_specs = services.flat_map(|service_input| {
@@ -69,9 +69,10 @@ pub fn collect_map_specs(input: &PlanInput) -> Vec<MapSpec> {
     distinct
 }
 
-/// Builds the maps in `specs`. Calls `get_or_compile` once per distinct fingerprint of the inputs and
-/// `geo_fingerprint`; policies with equal fingerprints share the result. The callback returns a map with
-/// numbered candidates ([`PolicyMapInput::compile_shareable`]), or `None` to abort.
+/// Builds the client-to-cluster map for each policy and set of candidate clusters in `specs`. Calls
+/// `get_or_compile` once per distinct hash of a map's inputs and `geo_fingerprint` (a hash of the geolocation
+/// data); policies with equal hashes share the result. The callback returns a map that refers to clusters by
+/// number ([`PolicyMapInput::compile_shareable`]), or `None` to abort.
 pub fn build_maps(
     specs: &[MapSpec],
     input: &PlanInput,
@@ -158,8 +159,8 @@ impl RouteBuilder<'_> {
     }
 }
 
-/// Collects the special-purpose networks that the operator geolocated through rules, measured RTTs or
-/// geofeeds.
+/// Collects the special-purpose networks, such as private ranges, that have a location only because the
+/// operator lists them in policy rules, measured RTTs or geofeeds.
 fn collect_located_networks(policy: &Policy, geofeed_prefixes: &[Prefix]) -> LocatedNetworks {
     let from_rules = policy.rules.iter().flat_map(|rule| &rule.clients.prefixes);
     let measured = policy.rtt_rows.iter().filter_map(|rtt| match &rtt.source {

@@ -26,8 +26,8 @@ pub(crate) struct RuntimeNodes {
 }
 
 impl Plan {
-    /// Returns a copy of this Plan with the nodes of some clusters replaced, or `None` if nothing would
-    /// change.
+    /// Returns a copy of this compiled configuration with the nodes of the clusters in `changes` replaced, or
+    /// `None` if nothing would change.
     pub(crate) fn with_nodes(&self, mut changes: Vec<RuntimeNodes>) -> Option<Plan> {
         changes.retain(|change| change.nodes != self.inventory.cluster(change.cluster).nodes);
         if changes.is_empty() {

@@ -13,8 +13,9 @@ use crate::steering::service::{Ipv6Mode, ServiceId};
 use crate::topology::cluster::IpFamily;
 
 impl Plan {
-    /// Returns the service route that a lookup result leads to, directly or through CNAMEs. Returns `None`
-    /// for generated names and for names that are not steered.
+    /// Returns the route (the steering settings of one service and address family) that a name lookup leads
+    /// to, directly or through CNAMEs. Returns `None` for names that are not steered, and for the CNAME
+    /// targets generated for individual clusters.
     pub(crate) fn route_for_lookup(&self, lookup: LookupResult) -> Option<RouteId> {
         let route_for = |kind| match kind {
             SteeredKind::Addresses(route) => Some(route),
@@ -55,7 +56,8 @@ impl Plan {
         }
     }
 
-    /// Returns the CNAME of a service, or `None` if the service answers with addresses.
+    /// Returns the per-cluster CNAME targets of a service that steers by CNAME, or `None` if the service
+    /// answers with addresses.
     pub(crate) fn find_service_alias(&self, service: ServiceId) -> Option<&ServiceAlias> {
         self.computed_answers.iter().find_map(|computed| match computed {
             ComputedAnswer::Alias(alias) if self.route(alias.route).service == service => Some(alias),
@@ -63,8 +65,9 @@ impl Plan {
         })
     }
 
-    /// Returns the route that answers `name` in `family`. For a service with external targets, this is the
-    /// route of its CNAME; in a dynamic zone, that of the matching pattern.
+    /// Returns the steering settings (route) of the service that answers `name` in `family`. For a service
+    /// that may select a CDN, these are the settings of its CNAME; in a dynamic zone, those of the matching
+    /// name pattern.
     ///
     /// # Errors
     /// A message that explains why the name is not steered.

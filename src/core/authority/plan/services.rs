@@ -46,7 +46,8 @@ pub struct ServiceAlias {
 }
 
 impl ServiceAlias {
-    /// Returns the CNAME target for a cluster.
+    /// Returns the name that the service's CNAME points to for clients that are sent to `cluster`, or `None`
+    /// if the service cannot choose that cluster.
     pub(crate) fn cname_target(&self, cluster: ClusterId) -> Option<&Name> {
         let index = self.targets.binary_search_by_key(&cluster, |(id, _)| *id).ok()?;
         Some(&self.targets[index].1)
@@ -71,8 +72,8 @@ pub(super) struct ServiceCompiler<'p> {
 }
 
 impl ServiceCompiler<'_> {
-    /// Adds a service to the zone with index `zone` and apex `origin`. Returns the names that the service
-    /// answers.
+    /// Compiles a service of the zone with index `zone` and apex `origin`, and stores its steering settings
+    /// for each address family. Returns the names that the service answers.
     pub(super) fn add_service(&mut self, input: ServiceInput, zone: u32, origin: &Name) -> Vec<SteeredName> {
         let ServiceInput { service, bindings } = input;
         let id = ServiceId(self.services.len() as u32);
@@ -100,7 +101,8 @@ impl ServiceCompiler<'_> {
         names
     }
 
-    /// Stores a query-time answer, and returns the reference that the zone tree uses for it.
+    /// Stores the definition of an answer that is computed per query, such as HTTPS records or a service's
+    /// CNAME. Returns the reference to it that goes into the zone's name tree.
     fn add_computed_answer(&mut self, answer: ComputedAnswer) -> SteeredKind {
         self.computed_answers.push(answer);
         SteeredKind::Binding(BindingId(self.computed_answers.len() as u32 - 1))

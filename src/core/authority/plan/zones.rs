@@ -96,6 +96,7 @@ pub struct NotifyTarget {
 }
 
 impl PartialEq for NotifyTarget {
+    /// Compares the address and the name of the TSIG key, but not the key's secret.
     fn eq(&self, other: &NotifyTarget) -> bool {
         let key_name = |target: &NotifyTarget| target.key.as_ref().map(|key| key.name.clone());
         self.address == other.address && key_name(self) == key_name(other)

@@ -9,7 +9,8 @@ use crate::dns::wire::name::Name;
 use crate::dns::zone::acme_challenge;
 
 impl Publisher {
-    /// Applies changes to challenge records. Ignores names that a reload has removed.
+    /// Applies changes to the TXT records of ACME DNS-01 challenge names. Ignores names that a reload has
+    /// removed.
     pub(super) fn apply_acme_changes(&mut self, steps: &[(Name, acme_challenge::TokenChange)], now: Instant) {
         for (owner, step) in steps {
             let Some(challenge) = self.plan.find_challenge(owner) else { continue };

@@ -67,9 +67,9 @@ impl Publisher {
         Some(first? + longest.min(RECOVERY_WAIT_MAX))
     }
 
-    /// Carries over to a new `plan` which service groups are entirely down or have just recovered. A reload
-    /// then neither reports an outage again nor ends the wait that keeps the first recovered cluster from
-    /// getting all clients.
+    /// Carries over to a reloaded configuration (`plan`) which groups of services are entirely down or have
+    /// just recovered. A reload then neither reports an outage again nor ends the wait that keeps the first
+    /// recovered cluster from getting all clients.
     pub(super) fn transfer_outages(&mut self, plan: &Plan) {
         let until = self.remap_group_values(plan, |group| self.recovery_deadlines.get(&group).copied());
         self.recovery_deadlines =
@@ -79,9 +79,9 @@ impl Publisher {
         self.all_down = down.iter().map(Option::is_some).collect();
     }
 
-    /// Carries a per-service-group value over to a new `plan`. For each new group, returns the minimum
-    /// `value` over the old groups of its services, or `None` if any of them had no value. `value` takes an
-    /// old group index.
+    /// Carries a value that is stored per group of services, such as a recovery deadline, over to a reloaded
+    /// configuration (`plan`). For each new group, returns the minimum `value` over the old groups of its
+    /// services, or `None` if any of them had no value. `value` takes an old group index.
     fn remap_group_values<T: Copy + Ord>(
         &self,
         plan: &Plan,
@@ -113,8 +113,9 @@ impl Publisher {
         })
     }
 
-    /// Returns, for each service group, whether it still serves outage answers after a total outage, so that
-    /// the first cluster to recover does not get all clients. Empty if none does.
+    /// Returns, for each group of services, whether it has just recovered from a total outage but still
+    /// answers as if all its clusters were down, so that the first cluster to recover does not get all
+    /// clients. Empty if no group does.
     pub(super) fn recovering_groups(&self) -> Vec<bool> {
         match self.recovery_deadlines.is_empty() {
             true => Vec::new(),

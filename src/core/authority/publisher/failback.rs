@@ -29,7 +29,8 @@ impl Publisher {
         self.dirty = self.plan.inventory.ids().collect();
     }
 
-    /// Returns the state of the failed clusters that use manual failback.
+    /// Returns the tracker of failed clusters that use manual failback, whose clients return only when an
+    /// operator releases them.
     pub fn failbacks(&self) -> &FailbackTracker {
         &self.failbacks
     }

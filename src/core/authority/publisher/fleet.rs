@@ -33,8 +33,9 @@ pub(super) struct PublisherFleet {
 }
 
 impl PublisherFleet {
-    /// Recomputes the voters' regions and which targets this nameserver probes after a reload, and discards
-    /// the per-region views of cluster health.
+    /// Updates the fleet state after a configuration reload: recomputes the region of each nameserver that
+    /// votes on health, and which addresses this nameserver probes. Discards the per-region views of cluster
+    /// health.
     pub(super) fn apply_plan(&mut self, plan: &Plan) {
         self.voter_regions = self.quorum.region_indexes(&plan.settings.vantages);
         self.fingerprints.clear();
@@ -52,7 +53,7 @@ impl PublisherFleet {
     }
 
     /// Returns which addresses this nameserver would probe, as its share of the fleet's health checks, under
-    /// a plan that is not active yet.
+    /// a configuration (`plan`) that is not active yet.
     pub(super) fn preview_probe_shares(&self, plan: &Plan) -> ProbeAssignment {
         let fingerprints = if self.quorum.region_probers.len() > PROBERS_PER_REGION {
             fingerprint_clusters(plan)

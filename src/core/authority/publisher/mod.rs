@@ -147,8 +147,8 @@ pub struct Publisher {
 }
 
 impl Publisher {
-    /// Creates a publisher, which owns the mutable serving state and builds snapshots from it, from the
-    /// initial plan and the health verdicts that a previous run saved.
+    /// Creates a publisher, which owns the mutable serving state and builds snapshots from it. `plan` is the
+    /// initial compiled configuration, and `saved` the health states stored before the server restarted.
     pub fn new(plan: Arc<Plan>, saved: &[StoredVerdict], now: Instant) -> Publisher {
         Publisher::with_journal(&plan, &RecordJournal::default(), saved, now)
     }
@@ -208,7 +208,8 @@ impl Publisher {
         publisher
     }
 
-    /// Restores the overrides that a previous run saved.
+    /// Restores the operator overrides of nodes and clusters, such as drains, that were saved before the
+    /// server restarted.
     pub fn restore_overrides(&mut self, saved: Vec<OverrideEntry>, now: Instant) {
         self.overrides.restore(saved, now);
         self.dirty = self.plan.inventory.ids().collect();
@@ -332,7 +333,7 @@ impl Publisher {
         };
     }
 
-    /// Returns the active plan.
+    /// Returns the compiled configuration that is currently active.
     pub fn plan(&self) -> &Plan {
         &self.plan
     }

@@ -29,8 +29,8 @@ pub(super) struct PendingReload {
 }
 
 impl PendingReload {
-    /// Holds back a reloaded `plan` until its first probe results arrive, for at most `WARMUP_MAX` after
-    /// `now`. `probe_shares` says which of its addresses this nameserver probes.
+    /// Holds back a reloaded configuration (`plan`) until its first health probe results arrive, for at most
+    /// `WARMUP_MAX` after `now`. `probe_shares` says which of its addresses this nameserver probes.
     pub(super) fn new(
         plan: Arc<Plan>,
         dynamic: Arc<DynamicZones>,
@@ -65,8 +65,8 @@ impl PendingReload {
         unprobed.iter().filter(|id| !probed.contains(id)).any(replaces_healthy)
     }
 
-    /// Returns whether the plan can be activated: every target that this nameserver probes has a result, or
-    /// the deadline has passed.
+    /// Returns whether the reloaded configuration can be activated: every address that this nameserver probes
+    /// has a health check result, or the deadline has passed.
     pub(super) fn is_ready(&self, now: Instant) -> bool {
         let is_probed_here =
             |id: &TargetId| self.probe_shares.should_probe(&self.health.target(*id).spec.key);

@@ -35,7 +35,8 @@ impl Publisher {
         }
     }
 
-    /// Activates a newly loaded plan, including its zone versions, commit and DNSSEC keys.
+    /// Activates a newly loaded configuration (`plan`), including the zone versions for secondaries, its git
+    /// commit and its DNSSEC keys. `health` is the health check state of its nodes.
     pub(super) fn activate_plan(&mut self, plan: Arc<Plan>, health: HealthTable, now: Instant) {
         let versions = self.select_zone_versions(&plan);
         let is_published = |version: &Arc<ZoneVersion>| {
@@ -73,9 +74,9 @@ impl Publisher {
         self.needs_publish = true;
     }
 
-    /// Returns the zone versions to serve with a new plan. If steerdns assigns a zone's serials, a newer
-    /// version may have become active while the plan was compiled. That version stays, because serials must
-    /// not decrease.
+    /// Returns, for each zone of a reloaded configuration (`plan`), the version of its records to offer to
+    /// secondaries. If steerdns assigns a zone's serials, a newer version may have become active while the
+    /// configuration was compiled. That version stays, because serials must not decrease.
     fn select_zone_versions(&self, plan: &Plan) -> Vec<Option<Arc<ZoneVersion>>> {
         let newest = |(version, served): (&Option<Arc<ZoneVersion>>, &ServedZone)| {
             let version = version.as_ref()?;
@@ -87,7 +88,8 @@ impl Publisher {
         plan.zone_versions.iter().zip(&plan.served_zones).map(newest).collect()
     }
 
-    /// Activates a zone version, unless the zone was removed or already has a newer one.
+    /// Starts serving `version`, a zone's records at a new serial, to secondaries, unless the zone was
+    /// removed or already has a newer version.
     pub(super) fn apply_zone_version(&mut self, version: Arc<ZoneVersion>) {
         let Some(&zone) = self.plan.apexes.get(version.origin()) else { return };
         // A reload has switched the zone to the serial in its file, which replaces the ones that steerdns
@@ -104,7 +106,8 @@ impl Publisher {
     }
 }
 
-/// Returns each cluster's index range in `plan.targets`, which is sorted by cluster.
+/// Returns, for each cluster, the index range of its health probe targets in `plan.targets`, which is sorted
+/// by cluster.
 pub(super) fn target_ranges(plan: &Plan) -> Vec<Range<u32>> {
     let mut ranges = vec![0..0; plan.inventory.clusters.len()];
     for (target, index) in plan.targets.iter().zip(0u32..) {

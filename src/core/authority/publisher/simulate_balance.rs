@@ -83,8 +83,9 @@ fn pulls_load(kind: &CheckKind) -> bool {
     }
 }
 
-/// Returns the snapshot `after` a failure once the balancer has converged again, or `None` if load balancing
-/// is disabled. See [`SimulatedBalancer`].
+/// Simulates how the load balancer redistributes clients once a failure turns the state `before` into
+/// `after`. Returns the snapshot in which it has converged again, or `None` if load balancing is disabled.
+/// See [`SimulatedBalancer`].
 pub fn simulate_rebalance(
     baseline: &ImpactBaseline<'_>,
     before: &Snapshot,
@@ -107,7 +108,8 @@ pub struct SimulatedBalancer {
 }
 
 impl SimulatedBalancer {
-    /// Runs a balancer to convergence on the snapshot `before`. Returns `None` if load balancing is disabled.
+    /// Simulates the load balancer on `before`, the serving state before a failure, until it stops moving
+    /// clients between clusters. Returns `None` if load balancing is disabled.
     pub fn new(baseline: &ImpactBaseline<'_>, before: &Snapshot, now: Instant) -> Option<SimulatedBalancer> {
         let settings = before.plan.balance?;
         let mut balancer = SimulatedBalancer {
@@ -120,7 +122,8 @@ impl SimulatedBalancer {
         Some(balancer)
     }
 
-    /// Returns `after`, another snapshot of the same plan, with its load rebalanced. Does not modify `self`.
+    /// Simulates the load balancer on `after`, the state of the same configuration after a failure, and
+    /// returns that snapshot with clients redistributed by load. Does not modify `self`.
     pub fn rebalance_snapshot(&self, baseline: &ImpactBaseline<'_>, after: &Snapshot) -> Snapshot {
         self.clone().run_to_convergence(baseline, after)
     }

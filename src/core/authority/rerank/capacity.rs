@@ -33,9 +33,9 @@ pub(super) fn compute_availability(snapshot: &Snapshot) -> Vec<ClusterAvailabili
 }
 
 impl ClusterAvailability {
-    /// Computes the fraction of a cluster's capacity that is in rotation, per node and overall. `kinds` lists
-    /// the indexes of the pool kinds (check and address family) that use the cluster, each with the demand
-    /// that weights it.
+    /// Computes the fraction of a cluster's capacity that is in rotation, per node and overall. A node's
+    /// health can differ by check and address family, so this is a weighted mean over `kinds`: the index of
+    /// each such combination that uses the cluster, with its client demand.
     fn new(
         plan: &Plan,
         cluster: &Cluster,

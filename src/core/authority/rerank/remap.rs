@@ -28,8 +28,8 @@ pub(super) struct PlanRemap {
 }
 
 impl PlanRemap {
-    /// Matches the clusters, service groups and cluster preference lists of the `new` plan to their
-    /// counterparts in `old`, so that load balancing and path quality state survives a reload.
+    /// Matches the clusters, service groups and cluster preference lists of the `new` compiled configuration
+    /// to their counterparts in `old`, so that load balancing and path quality state survives a reload.
     pub(super) fn new(old: &Plan, new: &Plan) -> PlanRemap {
         let by_key =
             old.inventory.clusters.iter().zip(0u16..).map(|(cluster, id)| (&cluster.key, ClusterId(id)));
@@ -74,8 +74,9 @@ impl PlanRemap {
         self.clusters.iter().map(|old_id| old_value(old_id).unwrap_or_default()).collect()
     }
 
-    /// Reindexes path quality penalties, stored by service group and cluster, for the new plan. Groups
-    /// without an old group of the same policy and family start with none.
+    /// Translates the latency penalties for degraded network paths, indexed by service group and then
+    /// cluster, to the indexes of the reloaded configuration. A group starts with none if no old group has
+    /// the same policy and address family.
     pub(super) fn remap_penalties<T: Copy + Default>(&self, values: &[Vec<T>]) -> Vec<Vec<T>> {
         let old_values = |old_index: &Option<usize>| {
             old_index.and_then(|index| values.get(index)).map_or(&[][..], Vec::as_slice)
@@ -143,9 +144,9 @@ fn match_lists(old: &[RankedList], new: &[RankedList], clusters: &[Option<Cluste
     new.iter().map(find_match).collect()
 }
 
-/// Translates the load and path quality adjustments of cluster preference orders from an old plan to a new
-/// one. The result applies until the balancer's first step with the new plan, so clients keep their cluster
-/// if it still exists.
+/// Translates the load and path quality adjustments of cluster preference orders from the `old` compiled
+/// configuration to the `new` one. The result applies until the load balancer's first step after the reload,
+/// so clients keep their cluster if it still exists.
 pub(crate) fn remap_reranking(reranking: &RankAdjustments, old: &Plan, new: &Plan) -> RankAdjustments {
     let remap = PlanRemap::new(old, new);
     let remap_penalties = |penalties: &Vec<Vec<f32>>| match penalties.is_empty() {
@@ -197,9 +198,9 @@ pub(crate) fn remap_reranking(reranking: &RankAdjustments, old: &Plan, new: &Pla
 }
 
 impl PlanRemap {
-    /// Builds the load balancer row that keeps each slot (one of 64 shares of a preference list's clients) on
-    /// the cluster it started at under the old plan. Each entry is that cluster's position in
-    /// `current_order`.
+    /// Carries the load balancer's choices for one cluster preference list over a configuration reload.
+    /// Returns, for each of the 64 hash slots of the list's clients, the position in `current_order` of the
+    /// cluster that the slot tried first before the reload, so that it stays there.
     fn remap_row(
         &self,
         reranked: &RerankedList,
@@ -225,8 +226,8 @@ impl PlanRemap {
         row
     }
 
-    /// Reindexes the load balancer's per-cluster state, such as demand and capacity, for the `new` plan. New
-    /// clusters start with no demand.
+    /// Reindexes the load balancer's per-cluster state, such as demand and capacity, for the reloaded
+    /// configuration `new`. New clusters start with no demand.
     fn remap_shares(&self, shares: &[ClusterBalance], new: &Plan) -> Vec<ClusterBalance> {
         let clusters = new.inventory.clusters.iter().zip(&self.clusters);
         let remapped = clusters.map(|(cluster, previous)| {

@@ -250,13 +250,14 @@ impl Snapshot {
         self.dynamic.zone(&served.origin)
     }
 
-    /// Returns the version of a zone that its secondaries get.
+    /// Returns the version (records and serial) that secondaries get when they transfer the zone with index
+    /// `zone`, or `None` if it has none.
     pub fn zone_version(&self, zone: u32) -> Option<&Arc<ZoneVersion>> {
         self.zone_versions.get(zone as usize)?.as_ref()
     }
 
-    /// Returns a zone's serial: that of its current version, or else the zone file's, increased by each
-    /// change to a dynamic zone.
+    /// Returns the SOA serial of the zone with index `zone`: that of the version offered to secondaries, if
+    /// there is one, or else the zone file's, increased by each change to a dynamic zone.
     pub fn serial(&self, zone: u32) -> u32 {
         let changes = || self.dynamic_zone(zone).map_or(0, |dynamic_zone| dynamic_zone.journal_head() as u32);
         let served = &self.plan.served_zones[zone as usize];
@@ -277,8 +278,8 @@ impl Snapshot {
         self.choose_cluster_in_pools(self.pools_for_client(route, mapping), route, mapping)
     }
 
-    /// Chooses the cluster that serves a client like [`Snapshot::choose_cluster`], given `pools`, the cluster
-    /// health that applies to the client, from [`Snapshot::pools_for_client`].
+    /// Chooses the cluster that serves a client, like [`Snapshot::choose_cluster`], but with the health state
+    /// of all clusters already looked up: `pools` comes from [`Snapshot::pools_for_client`].
     ///
     /// # Errors
     /// The client gets no address.
@@ -292,8 +293,9 @@ impl Snapshot {
         self.choose_cluster_with_lookup(route, None, mapping, move |route, id| lookup_pool(pools, route, id))
     }
 
-    /// Chooses the cluster that serves a client. `pool` returns a cluster's availability on this route or on
-    /// that of the other address family. `nodes` is set for a name in a dynamic zone.
+    /// Chooses the cluster that serves a client of `route` (a service in one address family). The callback
+    /// `pool` returns a cluster's availability for that service in either family. `nodes` is set for a name
+    /// in a dynamic zone, and holds the nodes registered for it.
     #[inline(always)]
     fn choose_cluster_with_lookup(
         &self,
@@ -309,8 +311,9 @@ impl Snapshot {
         }
     }
 
-    /// Handles the rare cases of [`Snapshot::choose_cluster_in_pools`]: none of the client's clusters is
-    /// usable, or some service has just recovered.
+    /// Chooses a cluster in the rare cases of [`Snapshot::choose_cluster_in_pools`]: none of the client's
+    /// clusters is usable (`normal_choice` is `None`), or some service has just recovered from a total
+    /// outage. `ranked` is the client's configured cluster preference order, and `list` its current one.
     #[cold]
     fn choose_during_outage(
         &self,
@@ -329,9 +332,10 @@ impl Snapshot {
         }
     }
 
-    /// Like [`Snapshot::choose_cluster_in_pools`], for a name that may have been generated for
-    /// `home_cluster`. Chooses that cluster while it is up, and otherwise the client's next cluster with its
-    /// own nodes, because a cached CNAME may still lead to the name.
+    /// Chooses a client's cluster like [`Snapshot::choose_cluster_in_pools`], but `home_cluster` is set if
+    /// the queried name is a CNAME target generated for that cluster. Chooses that cluster while it is up,
+    /// and otherwise the client's next cluster with its own nodes (not a CDN), because a cached CNAME may
+    /// still lead to the name.
     ///
     /// # Errors
     /// The client gets no address.
@@ -361,7 +365,7 @@ impl Snapshot {
     }
 
     /// Returns whether a cluster can serve a client: it has its own nodes (unlike a CDN), is up, and accepts
-    /// the client's slot (one of 64 equal shares of the clients).
+    /// the client's hash slot (one of 64 that clients are divided into).
     pub(crate) fn accepts_client(
         &self,
         pools: &[Arc<ClusterPools>],
@@ -471,9 +475,9 @@ impl Snapshot {
         std::iter::once(&self.pools).chain(regional).map(Vec::as_slice)
     }
 
-    /// Returns the health state of all clusters for the clients of the preference list `list_index`: the view
-    /// of the nameservers that probe from their region, or the fleet-wide view if that region does not
-    /// differ.
+    /// Returns the health state of all clusters as it applies to the clients whose cluster preference order
+    /// has index `list_index`. This is the view of the nameservers that probe from those clients' region, or
+    /// the fleet-wide view if that region does not differ.
     #[cold]
     fn pools_for_list(&self, route: &ServiceRoute, list_index: u32) -> &[Arc<ClusterPools>] {
         let region = self.plan.maps[usize::from(route.map)].policy_map.vantage_for_list(list_index);
@@ -481,8 +485,9 @@ impl Snapshot {
         region_pools.filter(|pools| !pools.is_empty()).unwrap_or(&self.pools)
     }
 
-    /// Returns a cluster's status and answers under a route's health check and address family, in the
-    /// fleet-wide view.
+    /// Returns a cluster's status and the addresses that it serves under the health check and address family
+    /// of `route` (a service's steering settings). Uses the fleet-wide view of health, not that of one
+    /// region.
     #[inline]
     pub fn pool(&self, cluster: ClusterId, route: &ServiceRoute) -> &PoolSnapshot {
         &self.pools[usize::from(cluster.0)].pools[usize::from(route.kind)]

@@ -80,7 +80,8 @@ pub fn collect_name_groups(snapshots: &[&Snapshot]) -> Vec<NameGroup> {
     groups
 }
 
-/// Groups the dynamic names that use a given node of a cluster, in the node's address family.
+/// Returns the names registered by DNS UPDATE that use `node` of `cluster`, in the node's address family.
+/// Names that send their clients to the same clusters form one group.
 pub(crate) fn name_groups_using_node(
     snapshot: &Snapshot,
     cluster: ClusterId,
@@ -129,7 +130,7 @@ struct EquivalentNames<'s> {
 }
 
 impl<'s> EquivalentNames<'s> {
-    /// Creates an empty group for names that share `nodes`.
+    /// Creates an empty group for dynamic names that are steered alike because they share `nodes`.
     fn new(nodes: &'s Arc<NodeSet>) -> EquivalentNames<'s> {
         EquivalentNames { nodes, names: BTreeSet::new(), count: 0 }
     }

@@ -41,8 +41,9 @@ impl Snapshot {
         (chosen, count)
     }
 
-    /// Returns the clusters in the answer for the first slot of a ranked list, the chosen cluster first.
-    /// There are several only with `spread_answers`, and none if the clients get no address.
+    /// Returns the clusters in a service's DNS answer for clients whose cluster preference order is `list`,
+    /// the chosen cluster first. Evaluates only the first of their 64 hash slots. There are several clusters
+    /// only with `spread_answers`, and none if the clients get no address.
     pub(crate) fn clusters_in_answer(
         &self,
         route: &ServiceRoute,

@@ -60,8 +60,9 @@ impl Snapshot {
         ServiceView { snapshot: self, route, nodes: None }
     }
 
-    /// Returns the service that answers `qtype` at a name of a dynamic zone, or `None` if that answer is not
-    /// steered.
+    /// Returns a handle for choosing the cluster and addresses that answer `qtype` at `entry`, a name in the
+    /// dynamic (DNS UPDATE) zone with index `zone`. Returns `None` if that answer is not steered (chosen per
+    /// client).
     pub(crate) fn dynamic_service_view<'s>(
         &'s self,
         zone: u32,
@@ -81,8 +82,9 @@ impl Snapshot {
         Some(ServiceView { snapshot: self, route, nodes: Some(nodes) })
     }
 
-    /// Returns the service that answers `name` in `family`. In a dynamic zone, a name pattern represents all
-    /// names that it matches, unless a cluster wrote that exact name.
+    /// Returns the service that steers `name` (chooses its answer per client) in the address `family`. In a
+    /// dynamic zone, a configured wildcard stands for all names that it matches, unless a cluster added
+    /// records at that exact name by DNS UPDATE.
     ///
     /// # Errors
     /// A message that explains why the name is not steered.
@@ -120,8 +122,8 @@ impl<'s> ServiceView<'s> {
         if self.nodes.is_some_and(NodeSet::is_alias) { "CNAME" } else { self.route.rtype_name() }
     }
 
-    /// Returns whether a candidate cluster currently has nodes for this service. A cluster whose nodes arrive
-    /// at run time is in the clients' preference lists even while it has none.
+    /// Returns whether cluster `id` currently has nodes for this service, healthy or not. A cluster whose
+    /// nodes are added by DNS UPDATE is in the clients' cluster preference orders even while it has none.
     pub(crate) fn has_nodes(&self, id: ClusterId) -> bool {
         let (cluster, family) = (self.snapshot.plan.inventory.cluster(id), self.route.family);
         match self.nodes {
@@ -130,16 +132,17 @@ impl<'s> ServiceView<'s> {
         }
     }
 
-    /// Returns which of a cluster's addresses the service uses, as a mask in which bit n is the nth address
-    /// of the route's family. A configured service uses all of them.
+    /// Returns which addresses of cluster `id` this service uses, as a mask in which bit n is the cluster's
+    /// nth address in the queried family (IPv4 or IPv6). A service from the configuration uses all of them; a
+    /// name in a dynamic zone may use only some.
     pub(crate) fn member_mask(&self, id: ClusterId) -> u128 {
         let cluster = self.snapshot.plan.inventory.cluster(id);
         self.nodes.map_or(u128::MAX, |nodes| nodes.member_mask(cluster, self.route.family))
     }
 
-    /// Returns whether cluster `id` is up for this service, which share of its clients it accepts, and
-    /// whether it awaits a manual return to rotation after a failure. `pools` is the cluster health that
-    /// applies to the client, from [`Snapshot::pools_for_client`].
+    /// Returns whether cluster `id` is up for this service, which client hash slots it accepts, and whether
+    /// it awaits a manual return to rotation after a failure. `pools` is the cluster health that applies to
+    /// the client, from [`Snapshot::pools_for_client`].
     pub(crate) fn cluster_state(&self, pools: &[Arc<ClusterPools>], id: ClusterId) -> ClusterState {
         let pool_snapshot = &pools[usize::from(id.0)].pools[usize::from(self.route.kind)];
         let (pool, failback_pending, is_mostly_failing, is_forced_up) =
@@ -196,9 +199,10 @@ impl<'s> ServiceView<'s> {
         })
     }
 
-    /// Returns the addresses of the chosen cluster, like [`Snapshot::addresses_in_pools`]. `client` holds the
-    /// client's slot (one of 64 equal shares), whether it is identified by subnet or resolver, and the
-    /// round-robin counter. A dynamic name's addresses are written to `buffer`.
+    /// Returns the addresses that a client gets from the chosen cluster, given the node health in `pools`,
+    /// like [`Snapshot::addresses_in_pools`]. `client` holds the client's hash slot (0 to 63), whether it is
+    /// identified by its ECS subnet or its resolver, and the round-robin counter. For a name in a dynamic
+    /// zone, the addresses are written to `buffer`.
     #[inline(always)]
     pub(crate) fn select_addresses<'b>(
         self,
@@ -217,8 +221,8 @@ impl<'s> ServiceView<'s> {
     }
 
     /// Returns the CNAME target in the chosen cluster, or `None` if the service answers with addresses. For a
-    /// dynamic name, the target depends on the node health in `pools` and on the client's `slot` (one of 64
-    /// equal shares of the clients).
+    /// name in a dynamic zone, the target depends on the node health in `pools` and on the client's hash
+    /// `slot` (one of the 64 groups into which clients are hashed).
     pub(crate) fn cname_target(
         &self,
         pools: &[Arc<ClusterPools>],
@@ -234,10 +238,10 @@ impl<'s> ServiceView<'s> {
         cluster_members.nth(member.into())?.1.target.as_ref()
     }
 
-    /// Writes the addresses that a client gets for a dynamic name in the chosen cluster into `bytes` and
-    /// the limits on their TTL into `ttl_cap`, and returns both. The first tuple holds the client's slot (one
-    /// of 64 equal shares of the clients), whether it is identified by subnet or resolver, and the
-    /// round-robin counter.
+    /// Selects the addresses that a client gets from the chosen cluster for a name in a dynamic zone, given
+    /// the node health in `pools`. Writes them into `bytes` and the limits on their TTL into `ttl_cap`, and
+    /// returns both. The first tuple holds the client's hash slot (0 to 63), whether it is identified by its
+    /// ECS subnet or its resolver, and the round-robin counter.
     fn write_addresses<'b>(
         &self,
         pools: &[Arc<ClusterPools>],
@@ -274,9 +278,12 @@ impl<'s> ServiceView<'s> {
         AddressSet::new(&bytes[..len], ttl_cap.as_ref())
     }
 
-    /// Selects the addresses of the chosen cluster that a dynamic name returns to the clients in `slot` (one
-    /// of 64 equal shares). Returns them as a mask in which bit n is the cluster's nth address, with the mask
-    /// of all addresses that the name has there, and the health of the cluster's addresses.
+    /// Selects the addresses of the chosen cluster with which a name in a dynamic zone answers the clients in
+    /// the hash `slot` (0 to 63).
+    ///
+    /// Returns the selected addresses, all addresses that the name has in the cluster, and the health of the
+    /// cluster's addresses. The first two are masks in which bit n is the cluster's nth address. Returns
+    /// `None` if `pools` has no per-address health for the cluster.
     fn serving_members<'p>(
         &self,
         pools: &'p [Arc<ClusterPools>],

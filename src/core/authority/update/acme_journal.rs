@@ -14,8 +14,9 @@ pub fn is_acme_challenge(write: &RrsetWrite) -> bool {
     matches!(write.key.writer, RrsetWriter::AcmeChallenge(_))
 }
 
-/// Converts [validated](super::validate_challenge_changes) changes to journal writes: one for each challenge
-/// value that they add, renew or remove. `now` must be the same moment as the timestamp of `author`.
+/// Converts [validated](super::validate_challenge_changes) changes to ACME challenge tokens into writes for
+/// the journal that is replicated between nameservers: one for each token that they add, renew or remove.
+/// `now` must be the same moment as the timestamp of `author`.
 pub fn changes_to_writes(
     snapshot: &Snapshot,
     changes: &[(Name, TokenChange)],

@@ -150,7 +150,8 @@ impl WriterZoneView<'_> {
         })
     }
 
-    /// Checks the prerequisites (RFC 2136 §3.2.5).
+    /// Checks the prerequisites of a DNS UPDATE (RFC 2136 §3.2.5) against the records that its sender owns in
+    /// the dynamic zone.
     fn check_prerequisites(&mut self, prerequisites: &[UpdateRecord]) -> Result<(), UpdateRejection> {
         let mut expected = BTreeMap::new();
         for entry in prerequisites {
@@ -200,7 +201,8 @@ impl WriterZoneView<'_> {
         Ok(())
     }
 
-    /// Applies a record of the update section (RFC 2136 §3.4.2). Returns the types of the affected RRsets.
+    /// Applies one record from the update section of a DNS UPDATE (RFC 2136 §3.4.2) to the working copy of
+    /// the sender's records. Returns the types of the affected RRsets.
     fn apply_change(&mut self, entry: &UpdateRecord) -> Result<Vec<u16>, UpdateRejection> {
         let UpdateRecord { owner, rtype, class, ttl_secs, rdata } = entry;
         let (rrsets, rtype) = (self.rrsets_mut(owner), *rtype);

@@ -74,20 +74,22 @@ pub struct UpdateRejection {
 }
 
 impl UpdateRejection {
-    /// Creates a rejection caused by the record `entry`.
+    /// Creates the rejection of a DNS UPDATE that answers with `response` and names the owner and type of
+    /// `entry`, the record that caused it.
     pub(super) fn for_record(response: UpdateResponse, entry: &UpdateRecord) -> UpdateRejection {
         UpdateRejection { response, record: Some((entry.owner.clone(), entry.rtype)) }
     }
 }
 
 impl From<UpdateResponse> for UpdateRejection {
+    /// Creates a rejection that is not attributed to a particular record of the UPDATE.
     fn from(response: UpdateResponse) -> UpdateRejection {
         UpdateRejection { response, record: None }
     }
 }
 
-/// Returns whether UPDATE may write records of this type. Delegations and DNAMEs would hide other writers'
-/// names, and steerdns generates DNSSEC records itself.
+/// Returns whether DNS UPDATE may write records of this type. Delegations and DNAMEs would hide names that
+/// other UPDATE clients own, and steerdns generates DNSSEC records itself.
 pub(super) fn is_writable_type(rtype: u16) -> bool {
     use rtype::{CDNSKEY, CDS, DNAME, DNSKEY, DS, NS, NSEC, NSEC3, NSEC3PARAM, NXT, OPT, RRSIG, SIG, SOA};
     let is_dnssec_type =
@@ -95,8 +97,8 @@ pub(super) fn is_writable_type(rtype: u16) -> bool {
     !is_dnssec_type && !matches!(rtype, 0 | SOA | NS | DNAME | OPT | 128..=255)
 }
 
-/// Returns whether an entry deletes a record that the zone has. An earlier release may have accepted a record
-/// that now counts as malformed.
+/// Returns whether `entry`, a record in a DNS UPDATE, deletes a record that the zone has. Such a deletion
+/// must be allowed even if its RDATA now counts as malformed, since an earlier release may have accepted it.
 pub(super) fn deletes_stored_record(zone: &DynamicZone, entry: &UpdateRecord) -> bool {
     let has_record =
         |write: &Arc<RrsetWrite>| write.key.rtype == entry.rtype && write.rdatas.contains(&entry.rdata);
@@ -153,8 +155,9 @@ pub(super) fn check_writes(
     }))
 }
 
-/// Returns the error response if a write is invalid, exceeds a per-name limit, or conflicts with the other
-/// records at its name.
+/// Checks an RRset that a DNS UPDATE writes against `name_entry`, all records at its name. Returns the error
+/// response if it is invalid, exceeds a per-name limit, or conflicts with the other records, and `None` if it
+/// is allowed.
 fn find_violation(
     write: &RrsetWrite,
     name_entry: &NameEntry,

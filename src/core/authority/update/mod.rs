@@ -126,7 +126,8 @@ pub fn validate_challenge_changes(
     Ok(())
 }
 
-/// Checks the prerequisites (RFC 2136 §3.2.5).
+/// Checks the prerequisites of a DNS UPDATE (RFC 2136 §3.2.5) against the records that `snapshot` serves at
+/// `now`. Returns the error response if one is malformed, unsupported or not met.
 fn check_prerequisites(
     snapshot: &Snapshot,
     prerequisites: &[UpdateRecord],

@@ -165,6 +165,7 @@ impl PrivateKey {
 }
 
 impl fmt::Debug for PrivateKey {
+    /// Writes `<redacted>` instead of the key.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("<redacted>")
     }

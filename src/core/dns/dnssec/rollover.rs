@@ -295,8 +295,8 @@ pub fn is_purgeable(times: &KeyTiming, now: u64) -> bool {
     times.delete.is_some() && last.is_some_and(|last| last + FILE_RETENTION_SECS <= now)
 }
 
-/// Returns the seconds until a key's next state change, or `None` if none is scheduled or it is waiting for
-/// the parent.
+/// Returns the seconds until a DNSSEC key's next rollover step, such as publication or retirement. Returns
+/// `None` if none is scheduled or the key is waiting for the parent zone's DS records to change.
 pub fn secs_until_next_step(times: &KeyTiming, now: u64) -> Option<u64> {
     let KeyTiming { publish, activate, inactive, delete, sync_publish, sync_delete, .. } = *times;
     let steps = [publish, activate, inactive, delete, sync_publish, sync_delete].into_iter().flatten();

@@ -100,7 +100,8 @@ impl SignatureCache {
         self.clock_lag_secs.store(lag.as_secs(), Ordering::Relaxed);
     }
 
-    /// Returns how many seconds this machine's clock may be behind.
+    /// Returns how many seconds this machine's clock may be behind the true time. New signatures last that
+    /// much longer.
     pub fn clock_lag_secs(&self) -> u64 {
         self.clock_lag_secs.load(Ordering::Relaxed)
     }

@@ -119,6 +119,7 @@ impl SigningKey {
 }
 
 impl PartialEq for SigningKey {
+    /// Returns whether both have the same public key.
     fn eq(&self, other: &SigningKey) -> bool {
         self.key.public_key() == other.key.public_key()
     }

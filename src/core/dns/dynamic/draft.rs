@@ -57,7 +57,8 @@ pub struct JournalDraft {
 }
 
 impl JournalDraft {
-    /// Returns the RRset for `key`, including the changes drafted so far.
+    /// Returns the dynamic RRset for `key` as it would be served once this draft's uncommitted changes are
+    /// applied to `journal`, or `None` if there is none.
     pub fn current_rrset(&self, journal: &RecordJournal, key: &RrsetKey) -> Option<Arc<RrsetWrite>> {
         self.pending.get(key).map_or_else(|| journal.current_rrset(key).cloned(), ReplicatedRrset::resolve)
     }
@@ -95,8 +96,9 @@ impl JournalDraft {
         builder.finish()
     }
 
-    /// Adds the RRsets from a peer with a legacy release (whole RRsets, last writer wins) to the draft,
-    /// skipping those that do not win over the current ones. Returns the resulting journal delta.
+    /// Adds RRsets received from a peer that runs an older release (which replicates whole RRsets, and the
+    /// last write wins) to this draft of uncommitted journal changes. Skips writes that are not newer than
+    /// the current RRset. Returns the journal entries that this adds and deletes.
     pub fn stage_legacy_writes(
         &mut self,
         journal: &RecordJournal,
@@ -266,8 +268,8 @@ impl<'r> DeltaBuilder<'r> {
         self.deleted.extend(change.deleted);
     }
 
-    /// Returns the finished journal delta. If it deletes anything, one new entry ID (dot) is issued and
-    /// deleted to mark the deletion.
+    /// Returns the finished set of journal changes. If it deletes anything, one new entry ID (dot) is issued
+    /// and deleted too, so that the deletion has an ID that peers can tell they have not seen.
     fn finish(mut self) -> JournalDelta {
         if !self.deleted.is_empty() {
             self.deleted.push(self.dot_issuer.issue_dot());

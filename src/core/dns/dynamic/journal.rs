@@ -51,7 +51,8 @@ pub struct AppliedDelta {
 }
 
 impl RecordJournal {
-    /// Creates an empty journal whose deletion log holds up to `bytes`.
+    /// Creates an empty journal of dynamic records. `bytes` limits its log of recent deletions, which is kept
+    /// for peers that missed them.
     pub fn with_log_size(bytes: usize) -> RecordJournal {
         RecordJournal {
             log: DeletionLog { bytes_max: bytes, ..DeletionLog::default() },
@@ -81,7 +82,8 @@ impl RecordJournal {
         self.index.len()
     }
 
-    /// Returns a digest of the replicated state. Servers with equal digests have nothing to exchange.
+    /// Returns a hash of the journal's replicated state: its entries and the IDs of all changes seen.
+    /// Nameservers with equal digests have no dynamic records to exchange.
     pub fn digest(&self) -> u64 {
         let mut hasher = SipHasher13::new();
         hasher.write(&self.head_offset.to_be_bytes());
@@ -99,12 +101,13 @@ impl RecordJournal {
         *self.legacy_digest.get_or_insert_with(compute)
     }
 
-    /// Returns the RRset that is served for `key`.
+    /// Returns the dynamic RRset that is served for `key`, after conflicts between concurrent writes are
+    /// resolved, or `None` if the journal has none.
     pub fn current_rrset(&self, key: &RrsetKey) -> Option<&Arc<RrsetWrite>> {
         self.resolved.get(&self.sets.get(key)?.1)
     }
 
-    /// Returns all RRsets, least recently changed first. Some may be empty.
+    /// Returns all dynamic RRsets as they are served, least recently changed first. Some may have no records.
     pub fn rrsets(&self) -> impl Iterator<Item = &Arc<RrsetWrite>> {
         self.resolved.values()
     }
@@ -114,7 +117,8 @@ impl RecordJournal {
         self.revision
     }
 
-    /// Returns the RRsets that changed after `revision`, each with its own revision.
+    /// Returns the dynamic RRsets that changed after `revision`, a value of the journal's local change
+    /// counter, each with the revision of its last change.
     pub fn changed_since(&self, revision: u64) -> impl Iterator<Item = (u64, &Arc<RrsetWrite>)> {
         let later = self.resolved.range((Bound::Excluded(revision), Bound::Unbounded));
         later.map(|(revision, write)| (*revision, write))
@@ -179,9 +183,9 @@ impl RecordJournal {
         applied
     }
 
-    /// Resolves the conflicts among an RRset's entries into the records to serve, and records any change in
-    /// `applied`. `revision` is the revision of its last change. Returns its new revision, or `None` if it
-    /// has no entries.
+    /// Recomputes the records to serve for one RRset by resolving the conflicts among its replicated entries,
+    /// and records any change in `applied`. `revision` is the journal's change counter at the RRset's last
+    /// change. Returns its new revision, or `None` if it has no entries.
     fn publish_rrset(
         &mut self,
         set: &ReplicatedRrset,
@@ -231,7 +235,8 @@ impl RecordJournal {
         self.delta_for_dots(&self.context)
     }
 
-    /// Returns a delta that adds the entries with the IDs in `dots` that still exist, and deletes the rest.
+    /// Builds the changes that bring a peer up to date on the journal entries whose IDs are in `dots`:
+    /// additions for those that still exist, and deletions for the rest.
     fn delta_for_dots(&self, dots: &CausalContext) -> JournalDelta {
         let entry = |(dot, write): (&Dot, &Arc<RrsetWrite>)| {
             Some((*dot, self.replicated_rrset(&write.key)?.get(*dot)?.clone()))
@@ -251,8 +256,8 @@ struct TouchedRrsets<'d> {
 }
 
 impl<'d> TouchedRrsets<'d> {
-    /// Returns the entries that the delta being applied adds to the RRset `key`, and marks that RRset as
-    /// affected.
+    /// Marks the RRset `key` as affected by the journal changes being applied, and returns the entries that
+    /// they add to it, for the caller to extend.
     fn additions_mut(&mut self, key: &'d RrsetKey) -> &mut DotFun<RrsetEntry> {
         let position = *self.positions.entry(key).or_insert_with(|| {
             self.sets.push((key, DotFun::default()));
@@ -288,6 +293,7 @@ impl LogSegment {
 }
 
 impl Default for DeletionLog {
+    /// Creates an empty log with the default size limit.
     fn default() -> DeletionLog {
         DeletionLog {
             segments: VecDeque::new(),

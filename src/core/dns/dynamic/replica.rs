@@ -42,11 +42,12 @@ impl DotIssuer {
         Some(DotIssuer { next: last.successor() })
     }
 
-    /// Chooses the identity under which this run issues dots (unique change IDs), before its first change.
-    /// Reuses `previous` if `context`, the set of dots seen, has reached its limit of ranges and has no later
-    /// dot from it; otherwise derives a new identity from `random`.
+    /// Chooses the identity under which this server run issues dots (unique IDs of replicated changes),
+    /// before its first change. Normally this is a new identity derived from `random`. But each identity adds
+    /// a range to `context`, the set of dots seen, so once that set has reached its limit of ranges,
+    /// `previous` (an earlier run's issuer) is reused if the set has no later dot from it.
     ///
-    /// Pass `previous` only if the journal is intact and not a copy, and `context` includes the contexts of
+    /// Pass `previous` only if the journal is intact and not a copy, and `context` includes the dots seen by
     /// all other servers in the fleet.
     pub fn resume_or_create(previous: Option<DotIssuer>, context: &CausalContext, random: u64) -> DotIssuer {
         let is_unused = |previous: &DotIssuer| DotIssuer::resume(previous.next, context) == Some(*previous);

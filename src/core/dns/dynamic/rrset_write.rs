@@ -28,8 +28,8 @@ pub enum RrsetWriter {
 }
 
 impl RrsetWriter {
-    /// Returns the key of the cluster that submitted the records, or `None` if they came from a dynamic
-    /// zone's own TSIG keys or an ACME client.
+    /// Returns the name of the cluster whose TSIG key signed the DNS UPDATE with these records, or `None` if
+    /// they came from a dynamic zone's own TSIG keys or an ACME client.
     pub fn cluster(&self) -> Option<&Arc<str>> {
         match self {
             RrsetWriter::Cluster(key) => Some(key),
@@ -148,8 +148,8 @@ impl RrsetWrite {
         self.rdatas.iter().map(|rdata| rdata.len()).sum()
     }
 
-    /// Returns whether this is an A or AAAA RRset that a cluster registered in a dynamic zone. Such addresses
-    /// are steered: chosen per query by client location and health.
+    /// Returns whether this is an A or AAAA RRset that a cluster of servers added by DNS UPDATE with its own
+    /// TSIG key. Such addresses are steered: chosen per query by client location and health.
     pub fn is_steered(&self) -> bool {
         self.key.writer.cluster().is_some() && matches!(self.key.rtype, rtype::A | rtype::AAAA)
     }

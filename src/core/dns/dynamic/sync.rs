@@ -155,7 +155,7 @@ impl ReceivedTransfer {
         Some(deltas)
     }
 
-    /// Returns whether the transfer has no deltas.
+    /// Returns whether the peer sent no record changes in this transfer.
     pub fn is_empty(&self) -> bool {
         self.0.bytes.is_empty()
     }
@@ -200,8 +200,8 @@ impl SyncSession {
         }
     }
 
-    /// Returns whether this server has applied everything that the peer had at some point since the
-    /// connection last failed.
+    /// Returns whether this server has caught up with the peer nameserver's dynamic records at least once
+    /// since the connection last failed.
     pub fn is_synced(&self) -> bool {
         self.is_synced
     }
@@ -236,8 +236,8 @@ impl SyncSession {
         receive_page(&mut self.pulled, page, body)
     }
 
-    /// Records that the changes pulled from the peer have been applied. The session now counts as synced,
-    /// unless a request failed during the pull.
+    /// Records that the record changes downloaded from the peer nameserver have been applied. This server now
+    /// counts as in sync with the peer, unless a request failed during the download.
     pub fn finish_pull(&mut self) {
         self.is_synced = !self.is_interrupted;
     }
@@ -256,8 +256,9 @@ impl SyncSession {
         self.handle_fetch(id, 0)
     }
 
-    /// Answers the peer's request for the page at `offset` of the outgoing transfer with the ID `transfer`.
-    /// Returns the reply and its body, or `Restart` if that page is not available.
+    /// Answers a peer nameserver's request for more record changes: the page at byte `offset` of the outgoing
+    /// transfer with the ID `transfer`. Returns the reply and its body, or `Restart` if that page is not
+    /// available.
     pub fn handle_fetch(&mut self, transfer: u64, offset: usize) -> (SyncReply, Vec<u8>) {
         let outgoing = self.outgoing.as_ref().filter(|outgoing| outgoing.first_page.transfer == transfer);
         let Some((page, body)) = outgoing.and_then(|outgoing| outgoing.page_at(offset, self.page_bytes))

@@ -103,6 +103,7 @@ impl CookieSecrets {
 }
 
 impl fmt::Debug for CookieSecrets {
+    /// Writes only the number of secrets, not their values.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} secrets", self.0.len())
     }

@@ -193,8 +193,8 @@ pub fn encode_name(text: &[u8], origin: Option<&[u8]>, out: &mut Vec<u8>) -> Res
     result
 }
 
-/// Appends the wire format of `text` to `out`, where the name begins at `start`. May leave partial output on
-/// error.
+/// Converts the presentation-format name `text` to wire format and appends it to `out`, where the name begins
+/// at offset `start`. `origin`, in wire format, completes a relative name. May leave partial output on error.
 fn encode_labels(
     text: &[u8],
     origin: Option<&[u8]>,
@@ -260,7 +260,8 @@ fn finish_label(out: &mut [u8], label_start: usize) -> Result<(), NameError> {
     Ok(())
 }
 
-/// Parses an escape sequence; `rest` starts after the backslash. Returns the byte and the remaining input.
+/// Parses a zone file escape sequence, `\DDD` or `\X`; `rest` starts after the backslash. Returns the byte
+/// and the remaining input, or `None` if the sequence is invalid.
 pub fn parse_escape(rest: &[u8]) -> Option<(u8, &[u8])> {
     let (&first, tail) = rest.split_first()?;
     if !first.is_ascii_digit() {
@@ -273,6 +274,7 @@ pub fn parse_escape(rest: &[u8]) -> Option<(u8, &[u8])> {
 
 /// Lets maps look up a name by its lowercase wire format without allocating.
 impl std::borrow::Borrow<[u8]> for Name {
+    /// Returns the lowercase wire format, so that maps keyed by `Name` can be searched with bytes.
     fn borrow(&self) -> &[u8] {
         &self.0
     }

@@ -19,6 +19,7 @@ pub struct QueryName {
 }
 
 impl Default for QueryName {
+    /// Creates a zero-length placeholder for a parser to overwrite. It is not the root name.
     fn default() -> QueryName {
         QueryName { words: [0; size_of::<NameWords>() / 8], len: 0, labels: 0, hash: 0 }
     }

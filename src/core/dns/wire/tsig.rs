@@ -122,6 +122,7 @@ impl TsigKey {
 }
 
 impl fmt::Debug for TsigKey {
+    /// Writes the key's name and algorithm, but not its secret.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} ({:?})", self.name, self.algorithm)
     }
@@ -453,6 +454,7 @@ impl TsigRejection {
 }
 
 impl fmt::Display for TsigRejection {
+    /// Writes the TSIG error, such as BADSIG, and the key name.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let error_name = match self.error {
             error::BADKEY => "BADKEY",

@@ -156,7 +156,8 @@ impl ChallengeStore {
     }
 }
 
-/// Returns whether `rdata` is well-formed TXT RDATA within the length limit.
+/// Returns whether `rdata` can be stored as an ACME challenge token: it is well-formed TXT RDATA within the
+/// length limit for tokens.
 fn is_valid_token_rdata(rdata: &[u8]) -> bool {
     let mut offset = 0;
     while offset < rdata.len() {

@@ -202,7 +202,9 @@ impl<'t> ZoneCompiler<'t> {
         Ok(())
     }
 
-    /// Compiles a node's RRsets. Returns the answers for types that the node lacks, and for ANY.
+    /// Precompiles the answer for each RRset of `node`, the name with tree index `id`. Returns two more
+    /// answers: the one for query types that the name lacks (such as NODATA or a referral), and the one for
+    /// ANY.
     fn compile_rrsets(
         &mut self,
         node: &'t TreeNode,
@@ -279,7 +281,7 @@ impl<'t> ZoneCompiler<'t> {
         Ok((nodata, if node.is_empty() { AnyAnswer::Fallback } else { AnyAnswer::Hinfo }))
     }
 
-    /// Adds the answer for `rtype` to the node that is being compiled.
+    /// Stores the answer to queries of type `rtype` for the name that is being compiled.
     fn add_answer(&mut self, rtype: u16, answer: NodeAnswer) {
         self.zones.sets.push(TypeAnswer { rtype, answer });
     }
@@ -291,7 +293,8 @@ impl<'t> ZoneCompiler<'t> {
         TemplateBuilder::new(&mut self.zones.templates, node.zone, &node.name, kind)
     }
 
-    /// Compiles the answer that returns `set`, with its targets' addresses as additional records if enabled.
+    /// Precompiles the response that answers a query with `set`, an RRset of `node`. If additional records
+    /// are enabled, it includes the addresses of the hosts that the records (such as MX or SRV) point to.
     fn compile_positive_answer(
         &mut self,
         node: &TreeNode,
@@ -490,7 +493,8 @@ fn add_negative_soa(builder: &mut TemplateBuilder<'_>, zone: &TreeZone, zone_ind
     }
 }
 
-/// Adds one of `node`'s RRsets under the name `owner`. A SOA record gets the current serial.
+/// Adds `set`, one of `node`'s RRsets, to the response being precompiled, under the name `owner`. If steerdns
+/// manages the zone's serial, a SOA record gets the current serial at query time.
 fn add_answer_rrset(
     builder: &mut TemplateBuilder<'_>,
     tree: &NameTree,
@@ -542,7 +546,7 @@ fn add_referral(builder: &mut TemplateBuilder<'_>, tree: &NameTree, cut: &TreeNo
     has_glue
 }
 
-/// Adds the addresses of a host, and returns whether it has any.
+/// Adds the A and AAAA records of `host` to the response being precompiled, and returns whether it has any.
 fn add_host_addresses(builder: &mut TemplateBuilder<'_>, tree: &NameTree, host: &Name) -> bool {
     let mut has_addresses = false;
     for set in tree.host_addresses(host) {

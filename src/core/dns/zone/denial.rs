@@ -85,7 +85,7 @@ impl DenialProof {
         ids.into_iter().fold(DenialProof::default(), DenialProof::with_id)
     }
 
-    /// Adds a record, unless it is already present or the proof is full.
+    /// Adds the NSEC or NSEC3 record `id` to the proof, unless it is already present or the proof is full.
     fn with_id(mut self, NsecId(id): NsecId) -> DenialProof {
         if self.count < self.ids.len() && !self.ids[..self.count].contains(&id) {
             self.ids[self.count] = id;
@@ -94,7 +94,7 @@ impl DenialProof {
         self
     }
 
-    /// Returns the IDs of the records.
+    /// Returns the IDs of the NSEC or NSEC3 records that make up the proof.
     pub(crate) fn ids(self) -> impl Iterator<Item = NsecId> {
         self.ids.into_iter().take(self.count).map(NsecId)
     }
@@ -229,7 +229,7 @@ impl DenialChain {
         }
     }
 
-    /// Returns the owner of a record.
+    /// Returns the owner name of the NSEC or NSEC3 record `id`.
     pub fn owner(&self, id: NsecId) -> Name {
         match &self.kind {
             ChainKind::Nsec(chain) => chain.owner(id),
@@ -247,7 +247,7 @@ impl DenialChain {
         }
     }
 
-    /// Returns the RDATA of a record.
+    /// Returns the RDATA of the NSEC or NSEC3 record `id`.
     pub fn rdata(&self, id: NsecId) -> Vec<u8> {
         match &self.kind {
             ChainKind::Nsec(chain) => chain.rdata(id),
@@ -263,12 +263,13 @@ impl DenialChain {
         }
     }
 
-    /// Returns the DS RRset of the delegation that a record describes, if any.
+    /// Returns the DS RRset at the name of the NSEC or NSEC3 record `id`, or `None` unless that name is a
+    /// delegation with DS records.
     pub(crate) fn ds_rrset(&self, NsecId(id): NsecId) -> Option<&RrSet> {
         self.type_bitmaps().ds.get(&id)
     }
 
-    /// Returns the record that lists the types at `name`, if there is one.
+    /// Returns the NSEC or NSEC3 record that lists the types at the wire-format `name`, if there is one.
     pub(crate) fn find_matching(&self, name: &[u8]) -> Option<NsecId> {
         match &self.kind {
             ChainKind::Nsec(chain) => chain.find_matching(name),
@@ -295,7 +296,7 @@ impl DenialChain {
         Some((Name::from_wire(&[b"\x01*", &name.as_wire()[replaced..]].concat())?, id))
     }
 
-    /// Returns whether a record's type bitmap includes `rtype`.
+    /// Returns whether the type bitmap of the NSEC or NSEC3 record `id` includes `rtype`.
     pub(crate) fn has_type(&self, NsecId(id): NsecId, rtype: u16) -> bool {
         bitmap_has_type(self.type_bitmaps().bitmap_at(id as usize), rtype)
     }
@@ -384,7 +385,8 @@ fn chain_name_for_child_zone<'t>(
         .then(|| chain_name_for_delegation(&node.name, ds.as_ref(), method))
 }
 
-/// Builds the chain entry of a delegation: NS, DS if present, and the DNSSEC types that `method` adds.
+/// Builds the entry for the delegation at `name` in an NSEC or NSEC3 chain. Its types are NS, DS if `ds` is
+/// present, and the DNSSEC types that `method` adds.
 fn chain_name_for_delegation<'t>(
     name: &'t Name,
     ds: Option<&'t RrSet>,

@@ -36,6 +36,7 @@ pub(crate) struct PrefetchHint {
 }
 
 impl Default for PrefetchHint {
+    /// Creates a hint that refers to no name, so that there is nothing to prefetch.
     fn default() -> PrefetchHint {
         PrefetchHint { node: EMPTY_SLOT, name_offset: u32::MAX, result: LookupResult::OutOfZone }
     }
@@ -178,7 +179,7 @@ pub struct CompiledZones {
 }
 
 impl CompiledZones {
-    /// Builds the hash table over all nodes.
+    /// Builds the hash table that finds each name of the compiled zones at query time.
     pub(super) fn build_index(mut zones: CompiledZones) -> CompiledZones {
         let size = (zones.nodes.len() * 2).next_power_of_two().max(2);
         let mut slots = vec![HashSlot { tag: 0, node: EMPTY_SLOT }; size].into_boxed_slice();
@@ -198,7 +199,8 @@ impl CompiledZones {
         zones
     }
 
-    /// Creates an instance without any names.
+    /// Creates an instance without any names. `any_template` is the precompiled HINFO response to ANY
+    /// queries, in `templates`.
     pub(super) fn empty(templates: TemplateStore, any_template: TemplateId) -> CompiledZones {
         CompiledZones {
             slots: Box::new([]),
@@ -247,8 +249,8 @@ impl CompiledZones {
         LookupResult::OutOfZone
     }
 
-    /// Returns the node's answer for `qtype`, or its fallback if it has no such RRset. ANY may get a
-    /// synthesized HINFO record or the CNAME instead.
+    /// Returns the answer that is stored at a name (`node`) for `qtype`, or its answer for all other types,
+    /// such as NODATA, if it has no such RRset. ANY may get a synthesized HINFO record or the CNAME instead.
     #[inline]
     fn answer_for_type(&self, node: &CompiledNode, qtype: u16) -> LookupResult {
         if node.first.rtype == qtype {
@@ -294,8 +296,9 @@ impl CompiledZones {
         })
     }
 
-    /// Finds the node that most likely has the name with this hash. This is the first of three steps that
-    /// load a query's data into the CPU cache before its lookup.
+    /// Looks up a query name's `hash` in the hash table, and returns a hint with the entry that most likely
+    /// holds the name. This is the first of three steps that load a query's data into the CPU cache before
+    /// its lookup.
     #[inline]
     pub(crate) fn prefetch_slot(&self, hash: u64) -> PrefetchHint {
         PrefetchHint {
@@ -304,8 +307,8 @@ impl CompiledZones {
         }
     }
 
-    /// Reads the node that `hint` refers to, and stores its answer for `qtype` in `hint`. This is the second
-    /// of three steps that load a query's data into the CPU cache before its lookup.
+    /// Reads the entry for the query name that `hint` refers to, and stores its answer for `qtype` in `hint`.
+    /// This is the second of three steps that load a query's data into the CPU cache before its lookup.
     #[inline]
     pub(crate) fn prefetch_node(&self, hint: &mut PrefetchHint, qtype: u16) {
         if let Some(node) = self.nodes.get(hint.node as usize) {
@@ -378,8 +381,8 @@ impl CompiledZones {
         self.nodes.iter().filter(|node| node.name_len > 0).count()
     }
 
-    /// Returns the memory used by the hash table, nodes and templates, which is the data that most answers
-    /// need.
+    /// Returns the bytes of memory used by the hash table, the names and their precompiled responses, which
+    /// is the data that most answers need.
     pub fn memory_bytes(&self) -> usize {
         size_of_val(&*self.slots)
             + self.nodes.capacity() * size_of::<CompiledNode>()
@@ -389,7 +392,8 @@ impl CompiledZones {
     }
 }
 
-/// Converts a node's stored answer to a lookup result. Panics on `Wildcard`, which callers resolve first.
+/// Converts the answer stored for a name in the compiled zones to a lookup result. Panics on `Wildcard`,
+/// which callers resolve first.
 #[inline]
 fn to_lookup_result(answer: NodeAnswer) -> LookupResult {
     match answer {

@@ -58,7 +58,8 @@ impl CanonicalKey {
     }
 }
 
-/// Returns the bytes of a name's [`CanonicalKey`].
+/// Returns the bytes of a wire-format name's [`CanonicalKey`], which sort in DNSSEC canonical order (RFC 4034
+/// §6.1).
 pub(super) fn canonical_sort_key(name: &[u8]) -> Box<[u8]> {
     CanonicalKey::from_wire(name).as_bytes().into()
 }
@@ -172,7 +173,8 @@ impl NsecChain {
         Some((replaced, NsecId(previous as u32)))
     }
 
-    /// Returns the records that deny `name` and its wildcard. The proof is empty if `name` is in the chain.
+    /// Returns the NSEC records that prove that neither `name` nor a wildcard matching it exists. The proof
+    /// is empty if `name` is in the chain.
     pub(super) fn prove_nxdomain(&self, name: &[u8]) -> DenialProof {
         let key = CanonicalKey::from_wire(name);
         let Err(previous) = self.search(key.as_bytes()) else { return DenialProof::default() };

@@ -26,7 +26,8 @@ fn wildcard_under(name: &[u8]) -> Vec<u8> {
     [b"\x01*", name].concat()
 }
 
-/// Encodes a hash as an owner label: Base32 with the extended hex alphabet and no padding (RFC 4648 §7).
+/// Encodes an NSEC3 hash as the first label of its record's owner name: Base32 with the extended hex alphabet
+/// and no padding (RFC 4648 §7).
 fn encode_label(hash: &Nsec3Hash) -> [u8; 32] {
     const ALPHABET: &[u8; 32] = b"0123456789abcdefghijklmnopqrstuv";
     let mut label = [0; 32];

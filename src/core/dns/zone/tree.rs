@@ -392,7 +392,8 @@ impl NameTree {
         id
     }
 
-    /// Determines what occludes each name, working down from the apexes.
+    /// Records for each name the delegation or DNAME above it that occludes (hides) it, if any, working down
+    /// from the zone apexes.
     fn compute_occlusion(&mut self) {
         let mut order: Vec<(usize, u32)> =
             self.nodes.iter().zip(0u32..).map(|(node, id)| (node.name.label_count(), id)).collect();

@@ -165,7 +165,8 @@ impl ZoneVersion {
         ZoneVersion { dynamic_version, ..self }
     }
 
-    /// Returns the version of the dynamic zone that the records came from, or `None` for other zones.
+    /// Returns the version of the dynamic zone (one changed by DNS UPDATE) that the records came from, or
+    /// `None` for other zones.
     pub(crate) fn dynamic_version(&self) -> Option<u64> {
         self.dynamic_version
     }

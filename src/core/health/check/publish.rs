@@ -42,8 +42,9 @@ impl StreamSuffix {
         format!("{name}-{target}-{:03}{query}", self.probe % STREAM_NAMES_PER_TARGET)
     }
 
-    /// Returns the stream ID of a probe that publishes over SRT. The default uses the syntax of SRT's access
-    /// control guidelines.
+    /// Returns the SRT stream ID with which a health probe publishes a test stream: the check's `streamid`
+    /// template, filled in with the stream name `publish` plus this suffix. The default template uses the
+    /// syntax of SRT's access control guidelines.
     pub fn srt_stream_id(&self, srt: &SrtCheck, publish: &str) -> String {
         let streamid = srt.streamid.as_deref().unwrap_or("#!::r=${STREAM},m=publish");
         streamid.replace(STREAM_PLACEHOLDER, &self.stream_name(publish))

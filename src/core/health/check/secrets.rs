@@ -35,6 +35,7 @@ impl CheckSecrets {
 }
 
 impl fmt::Debug for CheckSecrets {
+    /// Writes a fixed word instead of the secrets.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("secrets")
     }

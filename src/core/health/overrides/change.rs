@@ -35,7 +35,8 @@ pub struct OverrideIdentity<'o> {
 }
 
 impl OverrideChange {
-    /// Returns whether this change replaces or clears the override with this identity.
+    /// Returns whether this request to set or clear an operator override replaces or removes the existing
+    /// override with `identity`.
     pub(super) fn removes_override(&self, identity: OverrideIdentity<'_>) -> bool {
         match self {
             OverrideChange::Set(runtime) => runtime.identity() == identity,

@@ -19,7 +19,8 @@ pub(crate) enum OverrideTransition {
 }
 
 impl OverrideTransition {
-    /// Returns a sort key that puts first the transitions most likely to remove a node from rotation.
+    /// Ranks this start or expiry of an operator override by how likely it is to remove a node from rotation,
+    /// lowest key first: the start of `drain` or `down`, then the expiry of `up`, then the rest.
     fn sort_key(self) -> u8 {
         match self {
             OverrideTransition::Start(OverrideKind::Drain | OverrideKind::Down) => 0,
@@ -57,8 +58,10 @@ impl OverrideStore {
         transitions
     }
 
-    /// Returns the overrides of the nodes of `cluster` after each of `transitions`, which must be a prefix of
-    /// [`OverrideStore::upcoming_transitions`]. [`FORECASTS_MAX`] limits the result.
+    /// Predicts which state operator overrides will force on each node of `cluster` after each of
+    /// `transitions`, the upcoming starts and expiries. These must be a prefix of
+    /// [`OverrideStore::upcoming_transitions`]. After [`FORECASTS_MAX`] transitions, one final forecast
+    /// assumes that all nodes are down.
     pub(crate) fn forecast_overrides(
         &self,
         cluster: &Cluster,

@@ -29,7 +29,8 @@ pub enum OverrideStage {
 }
 
 impl OverrideStage {
-    /// Returns the stage's name in logs and events.
+    /// Returns the name of this stage in an operator override's life, such as `scheduled` or `expired`, for
+    /// logs and events.
     pub fn as_str(self) -> &'static str {
         match self {
             OverrideStage::Scheduled => "scheduled",

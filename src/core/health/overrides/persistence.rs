@@ -38,14 +38,14 @@ impl OverrideEntry {
         OverrideEntry { runtime: Arc::new(runtime), stage, is_expiry_reported: false, clock_lag }
     }
 
-    /// Returns whether the override is or was active.
+    /// Returns whether this operator override is or was active, as opposed to scheduled for later.
     pub(super) fn has_started(&self) -> bool {
         self.stage != OverrideStage::Scheduled
     }
 
-    /// Returns whether this entry sorts before `other` in the list, in which the override that started last
-    /// wins. The nameservers of a fleet receive overrides in different orders, but must sort them
-    /// identically.
+    /// Returns whether this operator override sorts before `other` in the list of overrides, in which the one
+    /// that started last wins. The nameservers of a fleet receive overrides in different orders, but must
+    /// sort them identically.
     pub(super) fn sorts_before(&self, other: &OverrideEntry) -> bool {
         match (self.has_started(), other.has_started(), self.runtime.fleet_sort_key()) {
             (true, true, Some(sort_key)) => other.runtime.fleet_sort_key() > Some(sort_key),
@@ -54,7 +54,8 @@ impl OverrideEntry {
         }
     }
 
-    /// Shifts the override's start and end by a wall clock step, if they depend on that clock.
+    /// Shifts an operator override's start and end after the wall clock was set forward or back by `step`, if
+    /// they depend on that clock.
     fn apply_clock_step(&mut self, step: ClockStep) {
         let Some(clock_lag) = self.clock_lag else { return };
         let shift = |time: Instant| match step {
@@ -72,8 +73,9 @@ impl OverrideEntry {
         }
     }
 
-    /// Keeps a restored override active if it had already started, since the wall clock may be behind until
-    /// the first NTP response.
+    /// Moves the scheduled start of an operator override back to at most `now` if the override had already
+    /// started before a restart. This keeps it active although the wall clock may be behind until the first
+    /// NTP response.
     fn clamp_start_to(mut self, now: Instant) -> OverrideEntry {
         if self.has_started()
             && let Some(scheduled_start) = &mut Arc::make_mut(&mut self.runtime).scheduled_start
@@ -100,9 +102,9 @@ impl OverrideStore {
         self.current.iter().map(with_flag(false)).chain(clock_expired).collect()
     }
 
-    /// Adjusts to a step of the wall clock. Restored overrides expire by the corrected clock, and scheduled
-    /// ones start and expire by it. An override that had expired only because the clock was ahead is
-    /// reactivated.
+    /// Adjusts the operator overrides after the wall clock was set forward or back by `step`. Overrides
+    /// restored from the state file expire by the corrected clock, and scheduled ones start and expire by it.
+    /// An override that had expired only because the clock was ahead is reactivated.
     pub fn apply_clock_step(&mut self, step: ClockStep, now: Instant, events: &mut Vec<OverrideEvent>) {
         self.current.iter_mut().chain(&mut self.clock_expired).for_each(|entry| entry.apply_clock_step(step));
         // These started or expired because the clock was ahead.
@@ -121,8 +123,8 @@ impl OverrideStore {
         self.save_clock_expired(now);
     }
 
-    /// Restores stored overrides. Those that have expired in the meantime are removed and reported by the
-    /// next [`advance_time`](OverrideStore::advance_time).
+    /// Restores the operator overrides from the state file after a restart. Those that have expired in the
+    /// meantime are removed and reported by the next [`advance_time`](OverrideStore::advance_time).
     pub fn restore(&mut self, stored: impl IntoIterator<Item = OverrideEntry>, now: Instant) {
         let stored = stored.into_iter().take(2 * MAX_OVERRIDES).map(|stored| stored.clamp_start_to(now));
         (self.clock_expired, self.current) =

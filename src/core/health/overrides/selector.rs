@@ -86,7 +86,8 @@ impl NodeSelector {
         cluster.nodes.get(usize::from(target.node)).is_some_and(|node| self.matches_node(cluster, node))
     }
 
-    /// Returns whether the selector always matches entire clusters.
+    /// Returns whether the selector always matches all nodes of a cluster or none, as `cluster` and
+    /// `region:name` do, unlike `cluster/node` or an IP address.
     pub fn selects_entire_clusters(&self) -> bool {
         match self {
             NodeSelector::Nodes { node, .. } => &**node == "*",
@@ -95,7 +96,8 @@ impl NodeSelector {
         }
     }
 
-    /// Returns whether the selector matches nodes that a cluster has yet to register in a dynamic zone.
+    /// Returns whether the selector covers an entire cluster whose nodes are added by DNS UPDATE, and so also
+    /// matches nodes that do not exist yet.
     pub fn matches_future_nodes(&self, inventory: &Inventory) -> bool {
         let is_selected = |cluster: &Cluster| match self {
             NodeSelector::Nodes { cluster: pattern, .. } => {
@@ -115,6 +117,8 @@ impl NodeSelector {
 }
 
 impl fmt::Display for NodeSelector {
+    /// Writes the selector as an operator types it: `cluster`, `cluster/node`, `region:name` or an IP
+    /// address.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             NodeSelector::Nodes { cluster, node } if &**node == "*" => f.write_str(cluster),
@@ -125,15 +129,15 @@ impl fmt::Display for NodeSelector {
     }
 }
 
-/// Returns whether the glob `pattern` matches a cluster's key (its configured name). If the cluster's nodes
-/// were registered in a dynamic zone, the key of the cluster that registered them also matches.
+/// Returns whether the glob `pattern` matches a cluster's key (its name). For a cluster that consists of
+/// addresses added by DNS UPDATE, the name of the configured cluster that sent the UPDATE also matches.
 fn matches_cluster_name(pattern: &str, cluster: &Cluster) -> bool {
     glob_match(pattern, &cluster.key)
         || cluster.writer.as_ref().is_some_and(|writer| glob_match(pattern, writer))
 }
 
-/// Returns whether the glob `pattern` matches a node's key. A node that is probed for just one name of a
-/// dynamic zone has the key `<machine>_<name>`, and also matches by its machine name.
+/// Returns whether the glob `pattern` matches a node's key (its name). A node that serves just one name of a
+/// dynamic zone has the key `<machine>_<name>`, and also matches by `<machine>` alone.
 fn matches_node_name(pattern: &str, node: &Node) -> bool {
     glob_match(pattern, &node.key)
         || node.key.split_once(HOST_SEPARATOR).is_some_and(|(machine, _)| glob_match(pattern, machine))

@@ -20,8 +20,8 @@ impl ProbeScheduler {
         self.detectors.iter().any(|detector| detector.since.is_some()) || !self.canaries.iter().all(is_up)
     }
 
-    /// Evaluates whether failures are caused by the targets or by this server's own network, and freezes or
-    /// thaws verdicts accordingly.
+    /// Evaluates whether health probes fail because of the nodes or because of this server's own network.
+    /// Freezes the nodes' health verdicts while this server is cut off, and releases them afterward.
     pub(super) fn evaluate_isolation(&mut self, now: Instant) {
         if !self.has_unsent_probes && !self.may_be_isolated() {
             return;
@@ -157,8 +157,8 @@ impl ProbeScheduler {
             .filter(move |scheduled| !scheduled.is_canary && scheduled.is_probed_over(family))
     }
 
-    /// Counts the targets of an address family that are suspect or went down recently, out of those that were
-    /// up before.
+    /// Counts the probed addresses in `family` that are suspect (failing, but not yet declared down) or went
+    /// down recently, out of those that were up before.
     pub(super) fn count_recently_failed(&self, family: IpFamily, now: Instant) -> TargetFraction {
         let mut recently_failed = TargetFraction::default();
         for scheduled in self.family_targets(family) {
@@ -189,10 +189,11 @@ impl ProbeScheduler {
         })
     }
 
-    /// Freezes the verdicts of an address family: recently failed targets as up, all others as they are.
-    /// Verdicts that are already frozen do not change.
+    /// Freezes the health verdicts of the addresses probed over `family`, because this server may have lost
+    /// its own connectivity. Recently failed addresses are frozen as up, all others as they are. Verdicts
+    /// that are already frozen do not change.
     ///
-    /// If probes cannot be sent, failures after the last success of any target are reverted, since those
+    /// If probes cannot be sent, failures after the last success of any address are reverted, since those
     /// probes were in flight when the network failed. Probes that cannot be sent do not change any verdict.
     pub(super) fn freeze_verdicts(&mut self, family: IpFamily, now: Instant) {
         let is_certain = self.detectors[family as usize].is_certain;
@@ -276,8 +277,9 @@ impl ScheduledTarget {
         IpFamily::from_address(self.spec.probe_addr.ip()) == family
     }
 
-    /// Returns whether the target went down recently enough to share a cause with current failures. This
-    /// allows for each target being probed only once per interval.
+    /// Returns whether this probed address went down recently enough to share a cause, such as a local
+    /// network fault, with current failures. This allows for each address being probed only once per
+    /// interval.
     fn has_failed_recently(&self, now: Instant) -> bool {
         let window = FAILURE_WINDOW + self.spec.check.interval;
         self.timer

@@ -195,7 +195,8 @@ impl ProbeScheduler {
         self.targets.contains_key(&target)
     }
 
-    /// Returns a target's verdict tracker, or `None` if it is not being probed.
+    /// Returns the health state machine of the address that `spec` probes, or `None` if it is not being
+    /// probed.
     pub fn tracker(&self, spec: &ProbeSpec) -> Option<&VerdictTracker> {
         Some(self.targets.get(self.by_key.get(&spec.key)?)?.timer.tracker())
     }
@@ -241,7 +242,8 @@ impl ProbeScheduler {
         });
     }
 
-    /// Applies a recorded result without running a probe.
+    /// Updates an address's health state from a previously recorded probe result, without running a probe.
+    /// Appends any resulting actions to `actions`.
     pub fn replay_result(&mut self, recorded: &TargetResult, actions: &mut Vec<SchedulerAction>) {
         let Some(&serial) = self.by_key.get(&recorded.spec.key) else { return };
         self.drive_timer(serial, actions, |timer, budget, timer_actions| {
@@ -249,7 +251,8 @@ impl ProbeScheduler {
         });
     }
 
-    /// Returns what has changed since the last report, or `None` if nothing has.
+    /// Returns what has changed since the last call in the health of the probed addresses and in this
+    /// server's own connectivity, or `None` if nothing has.
     pub fn take_report(&mut self, now: Instant) -> Option<HealthReport> {
         self.expire_stale_verdicts(now);
         let check_isolation = std::mem::take(&mut self.needs_isolation_check);
@@ -305,7 +308,8 @@ impl ProbeScheduler {
         self.next_sweep = now + if self.may_be_isolated() { FAST_SWEEP_INTERVAL } else { SWEEP_INTERVAL };
     }
 
-    /// Runs `operation` on a target's timer, records any verdict changes, and appends the timer's actions to
+    /// Runs `operation` on the probe timer of the address with the serial number `serial`. Records any
+    /// changes in its health verdict, and appends the timer's actions, such as starting a probe, to
     /// `actions`.
     fn drive_timer(
         &mut self,
@@ -345,7 +349,8 @@ impl ProbeScheduler {
         }
     }
 
-    /// Adds a target and returns its serial number.
+    /// Adds an address to probe, and returns the serial number that identifies it in this scheduler.
+    /// `is_canary` marks a reference address that only tests this server's own connectivity.
     fn add_target(&mut self, entry: &ProbeListEntry, is_canary: bool, now: Instant) -> u64 {
         let serial = self.next_serial;
         self.next_serial += 1;
@@ -385,7 +390,8 @@ impl ProbeScheduler {
     }
 }
 
-/// Moves a target's entry in `wakeups` to the time at which its timer is next due.
+/// Moves a probed address's entry in `wakeups`, a queue of (due time, serial number), to the time at which
+/// its probe timer is next due.
 fn reschedule_wakeup(wakeups: &mut BTreeSet<(Instant, u64)>, serial: u64, scheduled: &mut ScheduledTarget) {
     let next = scheduled.timer.next_wakeup();
     if next != scheduled.wakeup {

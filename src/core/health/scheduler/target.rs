@@ -41,8 +41,8 @@ pub(super) struct ProbeSendError {
 }
 
 impl ScheduledTarget {
-    /// Records whether the target can be probed, based on a probe result. Returns whether the result is a
-    /// success after probes that could not be sent.
+    /// Records whether this server is able to send probes to the address, based on a probe result. Returns
+    /// whether the result is a success after probes that could not be sent.
     pub(super) fn update_send_error(&mut self, timed: &TimedProbeResult) -> bool {
         let (message, is_network_error) = match &timed.result {
             ProbeResult::Unsent(message) => (message, true),
@@ -78,8 +78,8 @@ impl ScheduledTarget {
         }
     }
 
-    /// Returns the longest time that probes need to mark a working target up, whatever its current verdict,
-    /// but at least `min`.
+    /// Returns the longest time that health probes need to mark this address up if it is working, whatever
+    /// its current verdict, but at least `min`.
     pub(super) fn max_recovery_time(&self, min: Duration) -> Duration {
         let check = &self.spec.check;
         min.max(check.interval * (check.rise + 1) + check.timeout)

@@ -49,7 +49,8 @@ impl ActiveAlerts {
         *lock_ignore_poison(&self.stages) = stages;
     }
 
-    /// Returns the counters of the named receiver, creating them if necessary.
+    /// Returns the notification counters of the named alert receiver (a destination such as a webhook),
+    /// creating them if necessary.
     pub fn receiver_counters(&self, name: &Arc<str>) -> Arc<ReceiverCounters> {
         Arc::clone(lock_ignore_poison(&self.receivers).entry(Arc::clone(name)).or_default())
     }

@@ -307,7 +307,8 @@ impl AlertKind {
     }
 
     /// Returns whether alerts of this kind are advice on a setup that may have been like this for a long
-    /// time. They go only to receivers that list them in `alerts`, and are not repeated.
+    /// time. They are sent only to alert receivers that list them in their `alerts` setting, and are not
+    /// repeated.
     pub(crate) fn is_advisory(self) -> bool {
         self == AlertKind::SegmentsDiffer
     }

@@ -113,6 +113,7 @@ impl DisplayState {
 }
 
 impl From<Verdict> for DisplayState {
+    /// Converts a probed address's health verdict to the state of the same name in status output.
     fn from(verdict: Verdict) -> DisplayState {
         match verdict {
             Verdict::Up => DisplayState::Up,

@@ -321,7 +321,8 @@ fn most_common_cause<'p, 's: 'p>(pools: impl IntoIterator<Item = &'p PoolEvaluat
     Some(format!("{cause}{others}"))
 }
 
-/// Returns a suffix for summaries that says what happens to the traffic of a pool with an outage.
+/// Returns a suffix for an alert summary that says what happens to the traffic of `pool`, a cluster's nodes
+/// that have an outage, such as "; traffic has failed over to ams".
 fn failover_note(
     snapshot: &Snapshot,
     pool: &PoolEvaluation<'_>,
@@ -501,7 +502,8 @@ fn describe_probe(spec: &ProbeSpec) -> String {
     }
 }
 
-/// Returns the key, size and region of every cluster, in inventory order.
+/// Returns what alerts need to know about every cluster: its name, node count and region. The result is
+/// indexed by cluster ID.
 pub(super) fn describe_clusters(inventory: &Inventory) -> Vec<AffectedCluster> {
     let mut regions: HashMap<&str, (usize, usize)> = HashMap::new();
     for cluster in &inventory.clusters {
@@ -525,8 +527,8 @@ pub(super) fn describe_clusters(inventory: &Inventory) -> Vec<AffectedCluster> {
     inventory.clusters.iter().map(describe).collect()
 }
 
-/// Returns a suffix for summaries if any target of `family` is down because of a drill, or else an empty
-/// string.
+/// Returns "; this is a drill" for an alert summary if any probed address of `family` is down because of a
+/// drill (a simulated outage), or else an empty string.
 fn drill_suffix(targets: &[TargetState], family: IpFamily) -> &'static str {
     let in_drill = |state: &TargetState| {
         state.target.family() == family

@@ -15,7 +15,8 @@ pub(super) struct FailoverTargets {
 }
 
 impl FailoverTargets {
-    /// Computes the targets of all clusters that are down in `snapshot`, in one pass over the rankings.
+    /// Computes which clusters take over the clients of each cluster that is down in `snapshot`, in one pass
+    /// over the cluster preference lists.
     pub(super) fn new(snapshot: &Snapshot) -> FailoverTargets {
         let mut weights: HashMap<_, BTreeMap<_, _>> = HashMap::new();
         for (group_index, group) in snapshot.plan.groups.iter().enumerate() {
@@ -38,7 +39,8 @@ impl FailoverTargets {
         FailoverTargets { weights }
     }
 
-    /// Returns the clusters that took over from `failed` in the given service groups, largest share first.
+    /// Returns the clusters that took over clients from `failed`, starting with the one that took the most.
+    /// Counts only the clients of the groups of services with the indices `group_indices`.
     pub(super) fn ranked(&self, failed: ClusterId, group_indices: &[usize]) -> Vec<ClusterId> {
         let mut totals: BTreeMap<ClusterId, f64> = BTreeMap::new();
         let by_group = group_indices.iter().filter_map(|index| self.weights.get(&(failed, *index)));

@@ -45,8 +45,8 @@ struct FlappingCluster {
 }
 
 impl FlapMonitor {
-    /// Resumes the flapping alerts that were reported before a restart. Their clusters may have failed a
-    /// moment ago.
+    /// Creates a monitor that resumes the alerts for flapping clusters among those `reported` before a
+    /// restart. Each such cluster is assumed to have last failed at `now`.
     pub fn from_stored(reported: &[StoredAlert], now: Instant) -> FlapMonitor {
         let restore = |stored: &StoredAlert| {
             let condition = stored.condition.clone();

@@ -25,7 +25,8 @@ pub(super) fn isolation_condition(
     Some(AlertCondition::server_wide(AlertKind::VantageInDoubt, sanitize_line(&summary), since))
 }
 
-/// Returns whether [`isolation_condition`] reports a condition.
+/// Returns whether this server is, or may be, cut off from the network, in which case [`isolation_condition`]
+/// raises an alert.
 pub(crate) fn may_be_isolated(snapshot: &Snapshot) -> bool {
     snapshot.isolated_since.is_some()
         || detect_ambiguous_outage(snapshot).is_some()
@@ -51,9 +52,9 @@ fn describe_isolation(snapshot: &Snapshot) -> String {
     )
 }
 
-/// Returns a summary and start time if this server reaches no node, most nodes failed at once, and there are
-/// no canaries or other nameservers to show whether the nodes or the local network failed. Verdicts still
-/// apply in that case.
+/// Returns an alert summary and start time if this server reaches no node, most nodes failed at once, and
+/// there are no canaries (reference addresses) or other nameservers to show whether the nodes or the local
+/// network failed. The failed nodes still count as down in that case.
 fn detect_ambiguous_outage(snapshot: &Snapshot) -> Option<(String, Instant)> {
     if !snapshot.plan.isolation.canaries.is_empty() || !snapshot.quorum.peers.is_empty() {
         return None;

@@ -188,7 +188,8 @@ impl AlertManager {
         self.alerts.values().map(|alert| (Alert::from_condition(&alert.condition), stage(alert))).collect()
     }
 
-    /// Returns the reported alerts, for the state file.
+    /// Returns the alerts that have fired and not yet resolved, in the form that the state file keeps across
+    /// a restart.
     pub fn alerts_to_store(&self) -> Vec<StoredAlert> {
         let reported = self.alerts.values().filter_map(|alert| match &alert.phase {
             AlertPhase::Reported { group, reported_at, .. } => Some(StoredAlert {

@@ -64,8 +64,9 @@ pub struct MessageContext<'a> {
     pub runbook: &'a RunbookLink,
 }
 
-/// Returns the value of the placeholder `name` for a notification, or `None` if the name is unknown or refers
-/// to a missing token.
+/// Returns the text that replaces the placeholder `name`, such as `{{summary}}`, in the message template for
+/// an alert notification. Returns `None` if the name is unknown, or if it refers to the secret `token` and
+/// there is none.
 pub fn placeholder_value(
     name: &str,
     notification: &Notification,
@@ -104,12 +105,13 @@ pub fn placeholder_value(
     }
 }
 
-/// Returns the value of the `status` placeholder: `firing` or `resolved`.
+/// Returns the text that replaces `{{status}}` in an alert's message template: `firing` or `resolved`.
 fn status_name(notification: &Notification) -> &'static str {
     if notification.event == AlertEvent::Resolved { "resolved" } else { "firing" }
 }
 
-/// Returns the value of the `event` placeholder: `fired`, `repeated` or `resolved`.
+/// Returns the text that replaces `{{event}}` in an alert's message template: `fired`, `repeated` or
+/// `resolved`.
 fn event_name(notification: &Notification) -> &'static str {
     match notification.event {
         AlertEvent::Fired => "fired",
@@ -258,7 +260,8 @@ pub fn to_alertmanager_json(
     })
 }
 
-/// Returns the two notifications used to test a receiver: one firing and one resolved.
+/// Returns the two notifications that `steerdns alert test` sends to test an alert receiver: one firing and
+/// one resolved.
 pub fn test_notifications(now: Duration) -> [Notification; 2] {
     use super::condition::{AlertKey, AlertKind};
     use super::notification::AlertGroup;

@@ -137,7 +137,8 @@ impl<'s> PoolEvaluation<'s> {
         &self.plan.checks[usize::from(self.check.0)].key
     }
 
-    /// Returns the cluster's addresses of this family, in configuration order.
+    /// Returns the cluster's node addresses in the evaluated address family, in configuration order, each
+    /// with its node and any operator override.
     pub(super) fn members(&self) -> impl Iterator<Item = PoolMember<'s>> {
         let (family, pools) = (self.family, self.pools);
         let nodes = self.cluster.nodes.iter().enumerate();
@@ -259,7 +260,8 @@ impl<'s> PoolEvaluation<'s> {
     }
 }
 
-/// Returns whether a target is down, or is partially failing but stays in rotation.
+/// Returns whether a probed address is down, or fails intermittently but stays in DNS responses because its
+/// cluster needs it.
 fn is_failing(state: &TargetState) -> bool {
     state.effective_verdict == Verdict::Down || state.is_needed && state.local_verdict.is_partially_failing()
 }

@@ -70,7 +70,7 @@ pub enum AlertScope {
 }
 
 impl AlertScope {
-    /// Returns the key of the cluster or region.
+    /// Returns the configured name of the cluster or region by which alerts are grouped.
     pub(crate) fn key(&self) -> &Arc<str> {
         match self {
             AlertScope::Cluster(key) | AlertScope::Region(key) => key,

@@ -11,8 +11,8 @@ use crate::steering::balance::output::BalanceRole;
 /// minute.
 const OVERLOAD_THRESHOLD: f64 = 1.2;
 
-/// Returns a condition for each cluster whose utilization is at least [`OVERLOAD_THRESHOLD`]. `all_clusters`
-/// is in inventory order.
+/// Returns an alert condition for each cluster whose utilization (load over capacity) is at least
+/// [`OVERLOAD_THRESHOLD`]. `all_clusters` is indexed by cluster ID.
 pub(super) fn overload_conditions(
     snapshot: &Snapshot,
     all_clusters: &[AffectedCluster],

@@ -41,11 +41,12 @@ pub struct AlertReceiver {
 }
 
 impl AlertReceiver {
-    /// Returns whether a notification should be sent to this receiver. Alertmanager gets none; it is sent the
-    /// list of firing alerts instead.
+    /// Returns whether an alert notification should be sent to this receiver (a destination such as a webhook
+    /// or mailbox), given its filter and delivery method.
     ///
-    /// A template with `{{action}}` opens and closes incidents. Its receiver is not notified when a group
-    /// resolves partially, because that would reopen an incident that someone has closed.
+    /// Alertmanager gets none; it is sent the list of firing alerts instead. A message template with
+    /// `{{action}}` opens and closes incidents. Its receiver is not notified when only some alerts of a group
+    /// resolve, because that would reopen an incident that someone has closed.
     pub fn accepts_notification(&self, notification: &Notification) -> bool {
         let is_resolved = notification.event == AlertEvent::Resolved;
         let is_partial = is_resolved && notification.firing > 0;
@@ -201,6 +202,7 @@ impl MailTls {
 pub struct SecretString(pub String);
 
 impl fmt::Debug for SecretString {
+    /// Writes `<redacted>` instead of the secret.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("<redacted>")
     }
@@ -226,7 +228,7 @@ impl WebhookEndpoint {
 
 /// Test fixture, also for the tests of other crates.
 impl AlertReceiver {
-    /// Returns a receiver that gets all alerts.
+    /// Creates an alert receiver (a destination for notifications) that gets all alerts through `delivery`.
     pub fn unfiltered(delivery: DeliveryMethod) -> AlertReceiver {
         let (filter, runbook) = Default::default();
         AlertReceiver { name: "oncall".into(), filter, send_resolved: true, runbook, delivery }

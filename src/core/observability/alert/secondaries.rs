@@ -58,8 +58,8 @@ pub fn old_tls_conditions(
     by_address.into_iter().map(to_condition)
 }
 
-/// Builds the condition for a secondary. `description` is about the first affected zone, and `other_zones`
-/// counts the rest.
+/// Builds an alert condition of `kind` for the secondary nameserver at `address`. `description` states the
+/// problem with the first affected zone, and `other_zones` counts the rest.
 fn secondary_condition(
     kind: AlertKind,
     address: &impl ToString,

@@ -30,8 +30,9 @@ pub struct SegmentMismatches {
 type ListedSegments<'s> = (&'s ProbeTarget, &'s SegmentWindow);
 
 impl SegmentMismatches {
-    /// Compares `windows`, the steady playlists by target, among the nodes that each service returns together
-    /// or in turn.
+    /// Finds the nodes whose HLS playlists list different segments although a service can send the same
+    /// client to both, in one answer or in successive ones. `windows` holds the segments of each probed
+    /// address whose playlist is steady enough to compare.
     pub fn new(snapshot: &Snapshot, windows: &HashMap<TargetKey, SegmentWindow>) -> SegmentMismatches {
         let mut mismatches = SegmentMismatches::default();
         if windows.is_empty() {
@@ -60,7 +61,8 @@ impl SegmentMismatches {
         mismatches
     }
 
-    /// Returns a condition for each group of affected services and each health check.
+    /// Returns an alert condition for each group of services and each health check whose nodes list different
+    /// HLS segments, up to `MAX_MISMATCH_CONDITIONS`.
     pub fn conditions(&self, unix_time: Duration) -> Vec<AlertCondition> {
         let condition = |(identity, summary): (&AlertKey, &String)| AlertCondition {
             identity: identity.clone(),
@@ -72,13 +74,14 @@ impl SegmentMismatches {
         self.summaries.iter().take(MAX_MISMATCH_CONDITIONS).map(condition).collect()
     }
 
-    /// Returns the warning to show for a target, if its segments differ.
+    /// Returns the warning to show for a probed address if its HLS playlist lists different segments than
+    /// those of other nodes.
     pub fn warning_for(&self, target: &TargetKey) -> Option<&str> {
         self.warnings.get(target).map(String::as_str)
     }
 
-    /// Records that `target` and `peer` list different segments, and that `service` and `other_services` more
-    /// can return both.
+    /// Records an alert summary and a warning that the nodes `target` and `peer` list different HLS segments.
+    /// `service`, and `other_services` more, can send a client to both.
     fn add_mismatch(
         &mut self,
         service: &Service,
@@ -110,13 +113,15 @@ impl SegmentMismatches {
     }
 }
 
-/// Returns whether a route belongs to a dynamic zone.
+/// Returns whether the service that `route` answers for is in a dynamic zone, one that accepts RFC 2136
+/// updates.
 fn is_dynamic(snapshot: &Snapshot, route: &ServiceRoute) -> bool {
     snapshot.plan.served_zones[route.zone as usize].dynamic.is_some()
 }
 
-/// Returns the targets of a route whose segments differ from those of at least half of the nodes that a
-/// client can get together with them, each with one such node.
+/// Returns the probed addresses of `route`'s service whose HLS segments differ from those of at least half of
+/// the nodes that the same client can be sent to, each paired with one such node. `by_cluster` holds the
+/// probed playlists.
 fn find_differing_targets<'s>(
     snapshot: &Snapshot,
     route: &ServiceRoute,
@@ -150,8 +155,8 @@ fn find_differing_targets<'s>(
     differing
 }
 
-/// Selects the playlists of the nodes that a route returns, under the route's health check. Omits clusters
-/// that have none.
+/// Filters `by_cluster`, the probed HLS playlists, to those of the nodes that are in DNS responses for
+/// `route` (one service in one address family), under its health check. Omits clusters that have none.
 fn playlists_in_rotation<'s>(
     snapshot: &Snapshot,
     route: &ServiceRoute,
@@ -180,8 +185,9 @@ fn playlists_in_rotation<'s>(
     members
 }
 
-/// Returns, for each cluster of a route, the clusters whose nodes a client can get together with one of its
-/// nodes. That includes the cluster itself, unless each client keeps a single node of it.
+/// Maps each cluster of `route` (one service in one address family) to the clusters whose nodes a client can
+/// get together with one of its nodes. That includes the cluster itself, unless each client always gets the
+/// same single node of it.
 fn clusters_returned_together(
     snapshot: &Snapshot,
     route: &ServiceRoute,

@@ -47,7 +47,8 @@ pub struct ActiveProblem {
 }
 
 impl ActiveProblem {
-    /// Creates a problem from a single alert.
+    /// Creates an entry for the server's status summary from a single alert. `stage` says whether the alert
+    /// is pending or firing, for example, and `viewers` is its effect on end users.
     pub fn from_alert(alert: &Alert, stage: AlertStage, viewers: ViewerImpact) -> ActiveProblem {
         let Alert { identity: AlertKey { kind, labels }, summary, since, region, .. } = alert;
         ActiveProblem {
@@ -107,8 +108,9 @@ pub struct ProblemSummary {
 const WARM_UP_MESSAGE: &str = "Starting up; waiting for the first health check results";
 
 impl ProblemSummary {
-    /// Summarizes `conditions`, which must be all active conditions. `stages` holds the stage and start time
-    /// of those that the alert manager tracks.
+    /// Builds the server's status summary, merging alert conditions that concern the same problem.
+    /// `conditions` must be all active ones. `stages` holds the stage (such as pending or firing) and start
+    /// time of those that the alert manager tracks.
     pub fn new(
         snapshot: &Snapshot,
         conditions: &[AlertCondition],
@@ -242,7 +244,8 @@ impl SummaryContext<'_> {
     }
 
     /// Returns the names of the services with no healthy node, each with its address family if only one is
-    /// down. Considers only the service groups whose index in the plan `include_group` accepts.
+    /// down. Considers only the service groups (services that are always down together) whose index
+    /// `include_group` accepts.
     fn down_services(&self, include_group: impl Fn(usize) -> bool) -> BTreeSet<AffectedName> {
         let plan = &self.snapshot.plan;
         let mut families: BTreeMap<u32, [Option<bool>; 2]> = BTreeMap::new();
@@ -405,6 +408,7 @@ impl AffectedName {
 }
 
 impl fmt::Display for AffectedName {
+    /// Writes the service or zone name, followed by "over" and the address family if only one is affected.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.name)?;
         self.only_family.map_or(Ok(()), |family| write!(f, " over {}", family.name()))

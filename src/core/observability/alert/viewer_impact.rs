@@ -135,12 +135,14 @@ impl ViewerImpact {
 }
 
 impl From<ViewerImpact> for &'static str {
+    /// Returns the phrase that describes this impact on end users.
     fn from(impact: ViewerImpact) -> &'static str {
         ViewerImpact::ALL[impact as usize].1
     }
 }
 
 impl From<String> for ViewerImpact {
+    /// Parses the phrase that describes an impact on end users. An unknown phrase yields `Unaffected`.
     fn from(description: String) -> ViewerImpact {
         ViewerImpact::ALL
             .into_iter()
@@ -217,13 +219,14 @@ impl<'s> ViewerImpactAnalyzer<'s> {
         &self.dynamic_names
     }
 
-    /// Returns the dynamic names that leave some viewers without a healthy address, each with its impact.
+    /// Returns the groups of names in dynamic (RFC 2136) zones that leave some viewers (end users) without a
+    /// healthy address, each with what happens to those viewers.
     pub(super) fn names_down(&self) -> impl Iterator<Item = &(NameGroup, ViewerImpact)> {
         self.names_down.iter()
     }
 
-    /// Returns the groups of names in dynamic zones that use `node`, and for which its cluster `id` is no
-    /// longer up or fails most of its probes.
+    /// Returns the groups of names in dynamic (RFC 2136) zones that point to `node` and can no longer rely on
+    /// its cluster `id`, because their nodes there are not up or fail most health probes.
     pub(super) fn names_losing_cluster(&self, id: ClusterId, node: &Node) -> Vec<NameGroup> {
         let snapshot = self.snapshot;
         let endpoint =
@@ -263,14 +266,15 @@ impl<'s> ViewerImpactAnalyzer<'s> {
         impacts.max().unwrap_or(ViewerImpact::Rerouted)
     }
 
-    /// Returns whether a group of dynamic names has nodes in cluster `id`.
+    /// Returns whether `group`, a set of names in a dynamic (RFC 2136) zone, can send clients to any node in
+    /// cluster `id`.
     fn has_nodes_in_cluster(&self, group: &NameGroup, id: ClusterId) -> bool {
         self.snapshot.plan.maps[usize::from(group.route.map)].candidates.contains(&id)
             && group.service_view(self.snapshot).has_nodes(id)
     }
 
-    /// Returns the impact of a node being down on the viewers of dynamic names. There is none if the names
-    /// have other nodes in the same cluster.
+    /// Returns how a node being down affects the viewers (end users) of the names in dynamic (RFC 2136) zones
+    /// that point to it. They are unaffected if the names have other nodes in the same cluster.
     fn node_down_impact(&self, cluster: &str, node: &str) -> ViewerImpact {
         let inventory = &self.snapshot.plan.inventory;
         let Some(id) = inventory.find_id(cluster).filter(|id| inventory.cluster(*id).writer.is_some()) else {
@@ -380,8 +384,8 @@ impl<'s> ViewerImpactAnalyzer<'s> {
     }
 }
 
-/// Computes how current node failures affect the viewers (end users) of the plan's service group at
-/// `group_index`, a set of services that are always down together.
+/// Computes how current node failures affect the viewers (end users) of the service group at `group_index`, a
+/// set of services that are always down together.
 fn compute_group_impact(snapshot: &Snapshot, group_index: usize) -> ViewerImpact {
     let plan = &snapshot.plan;
     let group = &plan.groups[group_index];

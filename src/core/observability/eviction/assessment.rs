@@ -71,7 +71,8 @@ struct EvictionScope<'s> {
     alternative: OnceCell<ClientAlternative>,
 }
 
-/// Assesses every node that `hook` selects. External targets and nodes from dynamic updates are never
+/// Determines, for every node that `hook` selects, whether the hook should disconnect the node's clients.
+/// Hosts outside the operator's clusters (external targets) and nodes registered by dynamic updates are never
 /// selected.
 pub(super) fn assess_nodes(
     snapshot: &Snapshot,
@@ -108,8 +109,9 @@ pub(super) fn assess_nodes(
     assessments
 }
 
-/// Groups the routes of the services in `names`, or of all services if that is empty. Omits the names of
-/// single clusters, whose clients cannot be steered.
+/// Groups the routes (each one service in one address family) that choose the same cluster for every client.
+/// Covers the services in `names`, or all services if that is empty. Omits names that always point to a
+/// single cluster, whose clients cannot be steered.
 fn group_routes<'p>(plan: &'p Plan, names: &[Name]) -> Vec<EquivalentRoutes<'p>> {
     let mut groups: Vec<EquivalentRoutes<'p>> = Vec::new();
     let mut indexes: HashMap<ChoiceKey, usize> = HashMap::new();
@@ -132,12 +134,14 @@ fn group_routes<'p>(plan: &'p Plan, names: &[Name]) -> Vec<EquivalentRoutes<'p>>
     groups
 }
 
-/// Returns the pool of cluster `id` on `route`, in one region's view of all clusters.
+/// Returns the state of cluster `id`'s nodes for the service and address family of `route`. `view` holds the
+/// health of all clusters as seen from one region.
 fn pool_in_view<'v>(view: &'v [Arc<ClusterPools>], id: ClusterId, route: &ServiceRoute) -> &'v PoolSnapshot {
     &view[usize::from(id.0)].pools[usize::from(route.kind)]
 }
 
-/// Returns whether a pool has nodes in rotation that pass their health checks.
+/// Returns whether a pool (a cluster's addresses in one family under one health check) has nodes that are in
+/// DNS responses and pass their health checks.
 fn has_healthy_nodes(pool: &PoolSnapshot) -> bool {
     let has_nodes = match pool.pool.status {
         PoolStatus::Up => true,
@@ -147,7 +151,9 @@ fn has_healthy_nodes(pool: &PoolSnapshot) -> bool {
     has_nodes && !pool.is_forced_up && !pool.is_mostly_failing
 }
 
-/// Returns what the clients with the cluster ranking `list` get on `route`, in one region's view.
+/// Returns whether clients with the cluster preference order `list` would get healthy nodes, unproven ones or
+/// only a last resort if they reconnected to `route`'s service. `view` holds the health of all clusters as
+/// seen from one region.
 fn alternative_for_list(
     view: &[Arc<ClusterPools>],
     route: &ServiceRoute,
@@ -169,7 +175,8 @@ fn alternative_for_list(
 }
 
 impl EvictionScope<'_> {
-    /// Returns the key of the node with index `node`.
+    /// Returns the hook, cluster and node names that identify the eviction (disconnection of clients) for the
+    /// cluster's node with index `node`.
     fn key(&self, node: usize) -> EvictionKey {
         EvictionKey {
             hook: Arc::clone(&self.hook.name),
@@ -178,12 +185,14 @@ impl EvictionScope<'_> {
         }
     }
 
-    /// Returns the cluster's state in the fleet-wide view.
+    /// Returns the health state and overrides of this cluster's nodes, as seen by the fleet as a whole rather
+    /// than by one region.
     fn pools(&self) -> &ClusterPools {
         &self.snapshot.pools[usize::from(self.id.0)]
     }
 
-    /// Determines whether the hook applies to the node with index `node`.
+    /// Determines whether the eviction hook should disconnect the clients of the cluster's node with index
+    /// `node`. The node must be out of DNS responses for a cause that the hook is configured for.
     fn assess(&self, node: usize) -> EvictionEligibility {
         let node_override = self.pools().overrides.get(node).and_then(Option::as_ref);
         let is_healthy = || {
@@ -224,7 +233,8 @@ impl EvictionScope<'_> {
         EvictionEligibility::Eligible(Arc::new(request), alternative)
     }
 
-    /// Returns whether the node gets new clients of any of the services, from any region.
+    /// Returns whether the cluster's node with index `node` is in DNS responses, in any region, for any
+    /// service that the eviction hook covers.
     fn is_in_rotation(&self, node: usize) -> bool {
         self.snapshot.all_regional_pools().any(|view| {
             self.routes.iter().any(|routes| {
@@ -233,8 +243,9 @@ impl EvictionScope<'_> {
         })
     }
 
-    /// Returns the probe targets that decide whether the node is up on `route`, each with its index among the
-    /// cluster's targets.
+    /// Returns the health states that decide whether the node with index `node` is up for the service and
+    /// address family of `route`: one per address and check. Each comes with its index among the cluster's
+    /// probe targets.
     fn targets(&self, node: usize, route: &ServiceRoute) -> Vec<(usize, &TargetState)> {
         let plan = &*self.snapshot.plan;
         let check = plan.pool_kinds[usize::from(route.kind)].effective_check(self.cluster);
@@ -248,7 +259,8 @@ impl EvictionScope<'_> {
         targets.collect()
     }
 
-    /// Describes how the node fails. Returns `None` unless each of its addresses fails for each service.
+    /// Returns why the cluster's node with index `node` fails its health checks. Returns `None` unless each
+    /// of its addresses fails for every service that the eviction hook covers.
     fn describe_failure(&self, node: usize) -> Option<String> {
         let mut first_failure: Option<&TargetState> = None;
         for routes in &self.routes {
@@ -266,8 +278,9 @@ impl EvictionScope<'_> {
         )
     }
 
-    /// Returns whether the cluster's target at `index` is down because real probes fail. In a drill or a
-    /// hold-down, a target is down although its clients are served.
+    /// Returns whether a probed address is down because real health probes fail. An address that is down only
+    /// for a drill (a simulated outage) or held down after earlier failures does not count, since it still
+    /// serves its clients. `index` is its position among the cluster's probe targets.
     fn is_failing(&self, index: usize, state: &TargetState) -> bool {
         let is_drilled = state.local_verdict.current_cause().is_some_and(|cause| cause.layer == DRILL_LAYER);
         let peers = self.snapshot.quorum.peers.iter();
@@ -280,8 +293,9 @@ impl EvictionScope<'_> {
             && peer_votes.chain([state.vote]).any(|vote| vote.status == VoteStatus::Down)
     }
 
-    /// Returns the worst alternative of any client that may use this cluster. A policy can restrict some
-    /// clients to a few clusters, so one healthy cluster is not enough.
+    /// Returns the worst that any client of this cluster would get if it were disconnected and reconnected:
+    /// healthy nodes, unproven ones or only a last resort. A policy can restrict some clients to a few
+    /// clusters, so one healthy cluster is not enough.
     fn worst_alternative(&self) -> ClientAlternative {
         let (snapshot, mut worst) = (self.snapshot, ClientAlternative::Healthy);
         // A CNAME moves the clients of both address families, but only from clusters with IPv4 addresses.

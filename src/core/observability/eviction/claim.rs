@@ -64,7 +64,8 @@ pub struct FleetEvictions {
 }
 
 impl FleetEvictions {
-    /// Iterates over the other nameservers' claims on `key`.
+    /// Iterates over the other nameservers that have started to evict (disconnect) the clients of the node in
+    /// `key`, each with its claim: the ID and progress of that eviction.
     pub(super) fn claims_on<'f>(
         &'f self,
         key: &'f EvictionKey,

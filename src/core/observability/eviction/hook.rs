@@ -46,7 +46,8 @@ impl EvictionCause {
     pub const ALL: [(&str, EvictionCause); 2] =
         [("drain", EvictionCause::Drain), ("down", EvictionCause::Down)];
 
-    /// Returns the keyword used in the configuration, in request bodies and in events.
+    /// Returns the keyword for this reason to evict (disconnect) a node's clients, as used in the
+    /// configuration, in request bodies and in events.
     pub fn keyword(self) -> &'static str {
         EvictionCause::ALL[self as usize].0
     }

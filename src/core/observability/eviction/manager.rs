@@ -133,13 +133,16 @@ enum EvictionPhase {
 }
 
 impl EvictionManager {
-    /// Creates a manager with the `restored` claims of the previous run. New claims get IDs above `last_id`,
-    /// which must exceed all earlier ones, as the Unix time in microseconds does.
+    /// Creates a manager of evictions, which disconnect the clients of nodes that left DNS responses.
+    /// `restored` holds the previous run's claims (records of started evictions). New claims get IDs above
+    /// `last_id`, which must exceed all earlier ones, as the Unix time in microseconds does.
     pub fn new(restored: EvictionClaims, last_id: u64) -> EvictionManager {
         EvictionManager { restored, last_id, ..EvictionManager::default() }
     }
 
-    /// Advances all evictions to `now`. Call this several times per second.
+    /// Advances all evictions (runs of a hook that disconnects the clients of a node that left DNS responses)
+    /// to `now`, and returns the resulting events, such as attempts to start. `fleet` holds the other
+    /// nameservers' evictions. Call this several times per second.
     pub fn update(
         &mut self,
         snapshot: &Arc<Snapshot>,
@@ -202,8 +205,9 @@ impl EvictionManager {
         events
     }
 
-    /// Records the result of the attempt that started under the claim `id`. Returns `None` if that eviction
-    /// has been canceled.
+    /// Records the result of running the hook that disconnects a node's clients, and returns an event for its
+    /// success, retry or failure. `id` is the ID under which the attempt started. Returns `None` if that
+    /// eviction has been canceled.
     pub fn finish_attempt(
         &mut self,
         key: &EvictionKey,
@@ -231,7 +235,8 @@ impl EvictionManager {
         Some(EvictionEvent { request, step })
     }
 
-    /// Returns this nameserver's claims, for its fleet and for its next run.
+    /// Returns the ID and progress of each eviction (disconnection of a node's clients) that this nameserver
+    /// knows to be running or finished, to share with other nameservers and to keep across a restart.
     pub fn claims(&self) -> EvictionClaims {
         let current = self.nodes.iter().filter_map(|(key, subject)| {
             let claim = match subject.episode.as_ref()? {
@@ -248,7 +253,9 @@ impl EvictionManager {
         current.chain(self.restored.clone()).collect()
     }
 
-    /// Starts and ends episodes after the snapshot or the hooks have changed.
+    /// Reevaluates which nodes must have their clients evicted (disconnected) after the snapshot or the hooks
+    /// have changed. Schedules new evictions, cancels obsolete ones, and appends the cancellations to
+    /// `events`.
     fn reassess(
         &mut self,
         snapshot: &Arc<Snapshot>,
@@ -276,8 +283,9 @@ impl EvictionManager {
 }
 
 impl EvictionSubject {
-    /// Starts to track a node, with the claim of the previous run, if any. The node may have left rotation
-    /// just now or long ago, so it may be cached for `ttl`, and no peer's claim counts as stale.
+    /// Starts to track whether a node's clients must be evicted (disconnected). `claim` is the record of its
+    /// eviction from before a restart, if any. The node may have left DNS responses just now or long ago, so
+    /// resolvers may cache it for another `ttl`, and no other nameserver's eviction of it counts as outdated.
     fn new(ttl: Duration, claim: Option<EvictionClaim>, now: Instant) -> EvictionSubject {
         EvictionSubject {
             assessment: EvictionAssessment { ttl, eligibility: EvictionEligibility::Exempt },
@@ -287,8 +295,9 @@ impl EvictionSubject {
         }
     }
 
-    /// Replaces the assessment, and starts or ends the episode accordingly. `peer_ids` returns the IDs of the
-    /// peers' current claims on the node. Returns an event if a pending eviction is canceled.
+    /// Stores a new assessment of whether this node's clients should be evicted (disconnected), and schedules
+    /// or ends the eviction accordingly. `peer_ids` returns the IDs of other nameservers' current evictions
+    /// of the node. Returns an event if a pending eviction is canceled.
     fn apply_assessment(
         &mut self,
         assessment: EvictionAssessment,
@@ -324,7 +333,7 @@ impl EvictionSubject {
 }
 
 impl EvictionEpisode {
-    /// Starts an episode whose eviction is pending.
+    /// Creates a pending eviction (disconnection of a node's clients) for `request`, with no attempts yet.
     fn new(request: &Arc<EvictionRequest>) -> EvictionEpisode {
         EvictionEpisode::Pending(PendingEviction {
             request: Arc::clone(request),
@@ -335,7 +344,8 @@ impl EvictionEpisode {
         })
     }
 
-    /// Ends the episode. Returns an event if its eviction had not finished.
+    /// Ends this eviction (disconnection of a node's clients). Returns a cancellation event if it was still
+    /// pending, or `None` if it had finished.
     fn cancel(self) -> Option<EvictionEvent> {
         let EvictionEpisode::Pending(PendingEviction { request, attempts, .. }) = self else { return None };
         Some(EvictionEvent { request, step: EvictionStep::Canceled { has_started: attempts > 0 } })
@@ -343,8 +353,10 @@ impl EvictionEpisode {
 }
 
 impl PendingEviction {
-    /// Adds the evictions that peers have started in this episode to `starts`. Returns a reachable peer's
-    /// claim that is done, or else one that is running, with the peer's name.
+    /// Checks whether another reachable nameserver is already evicting (disconnecting) this node's clients.
+    /// Returns its name and record, preferring an eviction that is done to one that is running. Ignores the
+    /// earlier evictions in `stale_ids`, and adds newly seen ones to `starts`, the start times that the rate
+    /// limit counts.
     fn follow_peers(
         &mut self,
         fleet: &FleetEvictions,
@@ -370,15 +382,18 @@ impl PendingEviction {
         found
     }
 
-    /// Makes the eviction wait, and gives up its claim and its turn. Returns a step if `obstacle` is new.
+    /// Makes this eviction (disconnection of a node's clients) wait, so that this nameserver no longer claims
+    /// it and must await its turn again. Returns a `Postponed` step if `obstacle` is set and differs from the
+    /// last one reported.
     fn block(&mut self, obstacle: Option<EvictionObstacle>) -> Option<EvictionStep> {
         self.phase = EvictionPhase::Blocked;
         let obstacle = obstacle?;
         (self.obstacle.replace(obstacle) != Some(obstacle)).then_some(EvictionStep::Postponed(obstacle))
     }
 
-    /// Starts an attempt once this nameserver's turn has come or the backoff has ended. A new claim gets the
-    /// ID after `last_id`, and is added to `starts`.
+    /// Starts an attempt to evict (disconnect) the node's clients once this nameserver has waited
+    /// `turn_delay` for its turn, or the retry backoff has ended; returns `None` until then. A new eviction
+    /// gets the ID after `last_id`, and is added to `starts`, the start times that the rate limit counts.
     fn proceed(
         &mut self,
         turn_delay: Duration,

@@ -49,8 +49,9 @@ pub struct EvictionRequest {
 }
 
 impl EvictionRequest {
-    /// Renders the body of the hook's HTTP request, or the standard input of its program. `server` is the
-    /// name of this nameserver. All values are escaped.
+    /// Renders the message that tells an eviction hook to disconnect a node's clients: the body of its HTTP
+    /// request, or the standard input of its program. `server` is the name of this nameserver. All values are
+    /// escaped.
     pub fn render_body(&self, server: &str) -> String {
         let (template, escaping, token) = match &self.hook.delivery {
             DeliveryMethod::Webhook(endpoint, template, escaping) => {

@@ -353,6 +353,7 @@ fn format_selectors(selectors: &[NodeSelector]) -> String {
 struct FlooredPercent(f64);
 
 impl fmt::Display for FlooredPercent {
+    /// Formats the fraction as a percentage, rounded down to one decimal place.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let tenths = (self.0 * 1000.0 + SHARE_EPSILON).floor() / 10.0;
         write!(f, "{tenths}%")

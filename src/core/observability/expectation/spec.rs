@@ -48,7 +48,8 @@ pub enum ExpectedAnswer {
 }
 
 impl Expectation {
-    /// Returns whether evaluating the expectation requires the locations of addresses.
+    /// Returns whether this expectation (an operator's assertion about answers) selects its clients by
+    /// geography or ASN, so that evaluating it requires geolocation data.
     pub fn needs_geolocation(&self) -> bool {
         matches!(&self.clients, ExpectationClients::Matching(matcher) if has_geo_criteria(matcher))
     }

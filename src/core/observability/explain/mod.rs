@@ -361,7 +361,8 @@ fn truncate_with_ellipsis(text: &mut String, max_bytes: usize) {
 }
 
 impl AnswerExplanation {
-    /// Formats the matching rule for a line that already starts with the keyword `rule`.
+    /// Formats the steering policy rule that matched the client, for an output line that is already labeled
+    /// `rule`. A leading `rule ` is shortened to `#`.
     fn format_rule(&self) -> String {
         self.rule.strip_prefix("rule ").map_or_else(|| self.rule.clone(), |rest| format!("#{rest}"))
     }
@@ -435,6 +436,8 @@ impl AnswerExplanation {
 }
 
 impl fmt::Display for AnswerExplanation {
+    /// Writes the multi-line explanation of a DNS answer, including the client, its location, the matching
+    /// policy rule and the clusters in preference order.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "{} {}, policy `{}`", self.service, self.family, self.policy)?;
         writeln!(f, "client   {}", self.client)?;

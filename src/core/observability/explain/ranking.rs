@@ -55,8 +55,8 @@ impl ExplainedCluster {
         self.client_ms.unwrap_or(self.cost_ms)
     }
 
-    /// Returns the pool status for text output. The JSON values are part of the released interface, so they
-    /// are translated here.
+    /// Returns the cluster's health status for text output, with `dead` shown as `down` and `short` as
+    /// `below min_nodes`. The JSON values are part of the released interface, so they are translated here.
     pub(super) fn display_status(&self) -> &'static str {
         match self.pool_status {
             "dead" => "down",
@@ -86,7 +86,8 @@ impl ExplainedPath {
 }
 
 impl fmt::Display for ExplainedPath {
-    /// Formats the penalty formula with its values.
+    /// Shows, as a formula with the measured values, how a network path's extra latency and loss yield the
+    /// penalty in ms on its cluster's ranking cost.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let PathQuality {
             time_ms, usual_ms, loss, usual_loss, common_loss, loss_ms, common_ms, rise_ms, ..

@@ -53,8 +53,9 @@ impl OutageTracker {
         self.failures.extend(failures.into_iter().map(|(spec, failure)| (spec.key.clone(), failure)));
     }
 
-    /// Returns the outages that started, changed or ended with `snapshot`, which became active at `time`.
-    /// Examines only the clusters that changed.
+    /// Returns the outages of probed addresses that started, changed or ended with `snapshot`, which became
+    /// active at `time`. `fail_open_pools` says where nodes are still in DNS responses although they are
+    /// down. Examines only the clusters that changed.
     pub fn observe_snapshot(
         &mut self,
         snapshot: &Arc<Snapshot>,
@@ -119,8 +120,9 @@ impl OutageTracker {
 }
 
 impl TargetOutageTracker {
-    /// Updates the tracker from the target's latest state. Returns the target's outage if it started, changed
-    /// or ended.
+    /// Updates the outage record of one probed address from its latest health state, and returns the record
+    /// if the outage started, changed or ended. `failures` holds the times of recent probe failures, and
+    /// `detection_bounds` the maximum time to detect a failure, by health check.
     fn update(
         &mut self,
         observation: &TargetObservation<'_>,

@@ -284,7 +284,8 @@ fn summarize_node_failure(
     }
 }
 
-/// Merges the traffic shifts in all servers' timelines, sorted by start time and then by descending share.
+/// Merges the traffic shifts (periods in which clients did not get their preferred cluster) that all servers
+/// logged. Sorts them by start time, and then by descending fraction of clients affected.
 fn collect_traffic_shifts(
     timelines: &[(&str, ServerTimeline<'_>)],
     period: ReportPeriod,

@@ -245,7 +245,8 @@ impl ReportSectionBuilder<'_> {
         section
     }
 
-    /// Builds the table of traffic shifts, with one row per group of similar shifts.
+    /// Builds the incident report's table of traffic shifts (periods in which clients did not get their
+    /// preferred cluster), with one row per group of similar shifts.
     fn traffic_shifts_section(&self, groups: &[Vec<&TrafficShift>]) -> ReportSection {
         let rows = groups.iter().map(|group| {
             self.traffic_shift_row(
@@ -283,7 +284,8 @@ impl ReportSectionBuilder<'_> {
         )
     }
 
-    /// Builds the row for a non-empty group of similar traffic shifts. `reason` fills the "Reason" column.
+    /// Builds the incident report's row for a non-empty group of similar traffic shifts (periods in which
+    /// clients did not get their preferred cluster). `reason` fills the "Reason" column.
     fn traffic_shift_row(&self, group: &[&TrafficShift], reason: String) -> ReportRow {
         let (first, shifts) = (group[0], || group.iter().copied());
         let largest = shifts().max_by(|a, b| a.share.total_cmp(&b.share)).unwrap_or(first);

@@ -181,7 +181,8 @@ impl<'l> ServerTimeline<'l> {
         }
     }
 
-    /// Updates the outages, traffic shifts and gaps from one entry.
+    /// Applies one entry of the server's history log to the timeline's node outages, traffic shifts (clients
+    /// not getting their preferred cluster) and gaps in the log.
     fn apply_entry(&mut self, entry: &'l HistoryEntry) {
         match &entry.event {
             HistoryEvent::Start | HistoryEvent::Checkpoint => {

@@ -100,8 +100,9 @@ pub struct ShiftedClients {
 }
 
 impl TrafficShiftTracker {
-    /// Records a snapshot that became active at `time`. [`TrafficShiftTracker::poll_changes`] returns the
-    /// resulting changes.
+    /// Records a snapshot of configuration and health that became active at `time`.
+    /// [`TrafficShiftTracker::poll_changes`] then reports the resulting changes in which clients do not get
+    /// their preferred cluster.
     pub fn observe_snapshot(&mut self, snapshot: &Arc<Snapshot>, time: ClockReading) {
         let last = self.last.replace((Arc::clone(snapshot), time)).map(|(last, _)| last);
         let last = last.filter(|last| Arc::ptr_eq(&last.plan, &snapshot.plan));
@@ -127,8 +128,9 @@ impl TrafficShiftTracker {
         self.rebuild_audiences(snapshot);
     }
 
-    /// Rebuilds the groups of dynamic names whose clients choose the same clusters. Also finds the pools that
-    /// are failing open, meaning that their nodes are served although they are down.
+    /// Regroups the names in dynamic (RFC 2136) zones so that the clients of each group choose the same
+    /// clusters. Also finds the clusters that are failing open, meaning that their nodes are in DNS responses
+    /// although they are down.
     fn rebuild_audiences(&mut self, snapshot: &Snapshot) {
         self.audiences.truncate(self.configured_audience_count);
         self.audiences.extend(ClientGroup::collect_dynamic(&[snapshot]));
@@ -145,8 +147,8 @@ impl TrafficShiftTracker {
         &self.fail_open_pools
     }
 
-    /// Returns when [`TrafficShiftTracker::poll_changes`] next has work to do, or `None` if it has none
-    /// before the next snapshot.
+    /// Returns when [`TrafficShiftTracker::poll_changes`] should next scan for clients that do not get their
+    /// preferred cluster, or `None` if no scan is needed before the next snapshot.
     pub fn next_scan_at(&self) -> Option<Instant> {
         // Steered queries wait for the first probes, so no client is moved before then.
         let (_, time) = self.last.as_ref().filter(|(snapshot, _)| !snapshot.is_warming_up)?;
@@ -160,7 +162,8 @@ impl TrafficShiftTracker {
         }
     }
 
-    /// Returns the shifts that started, changed or ended since the last scan, or nothing if no scan is
+    /// Scans for traffic shifts (clients that do not get their preferred cluster), and returns those that
+    /// started, changed or ended since the last scan. Returns nothing if no scan is
     /// [due](TrafficShiftTracker::next_scan_at).
     pub fn poll_changes(&mut self, now: ClockReading) -> Vec<TrafficShiftChange> {
         let last = self.last.as_ref().filter(|_| self.next_scan_at().is_some_and(|due| due <= now.instant));
@@ -201,7 +204,8 @@ impl TrafficShiftTracker {
         changes
     }
 
-    /// Returns the ongoing traffic shifts.
+    /// Returns the ongoing traffic shifts: groups of clients that currently do not get their preferred
+    /// cluster.
     pub fn ongoing_shifts(&self) -> impl Iterator<Item = &TrafficShiftState> {
         self.ongoing.values()
     }

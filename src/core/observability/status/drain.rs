@@ -67,7 +67,8 @@ impl DrainProgress {
         parts.join("; ")
     }
 
-    /// Names the nodes that are still in rotation. There must be at least one.
+    /// Returns a phrase that names the nodes that are still in DNS responses despite the drain. There must be
+    /// at least one.
     pub fn describe_rotation(&self) -> String {
         let verb = if self.in_rotation.len() == 1 { "is" } else { "are" };
         format!("{} {verb} still in rotation", format_names(&self.in_rotation))

@@ -95,7 +95,8 @@ struct NodeSurvey {
 }
 
 impl DrainTracker {
-    /// Creates the tracker of a server that started at `started`.
+    /// Creates a tracker of how far the draining of nodes has progressed. `started` is when this server
+    /// started.
     pub fn new(started: Instant) -> DrainTracker {
         DrainTracker { started, histories: HashMap::new() }
     }
@@ -161,7 +162,9 @@ impl DrainTracker {
     }
 }
 
-/// Combines an override's up-to-date `history` with the current state of its nodes.
+/// Computes how far a drain has progressed, including when cached DNS answers expire and whether clients are
+/// still connected. Combines the up-to-date `history` of the operator's override `runtime` with `survey`, the
+/// current state of its nodes.
 fn build_progress(
     DrainInputs { now, unix_now, .. }: DrainInputs<'_>,
     runtime: &RuntimeOverride,
@@ -194,8 +197,9 @@ fn build_progress(
 }
 
 impl NodeSurvey {
-    /// Adds the nodes that the override selects in one cluster. `last_resorts` caches the result of
-    /// [`find_last_resort_clusters`].
+    /// Adds the nodes of cluster `id` that the operator's override `runtime` selects to this survey of drain
+    /// progress, noting their connected clients and whether they are still in DNS responses. `last_resorts`
+    /// caches the result of [`find_last_resort_clusters`].
     fn add_cluster(
         &mut self,
         DrainInputs { snapshot, steering, now, .. }: DrainInputs<'_>,
@@ -247,8 +251,9 @@ impl NodeSurvey {
         }
     }
 
-    /// Adds the clients of the cluster's node with this `index` and `name`. All addresses and checks of a
-    /// node may count the same clients, so the highest count applies.
+    /// Adds the number of clients still connected to the cluster's node with this `index` and `name`, as
+    /// reported to health probes, to the survey's total. All addresses and checks of a node may count the
+    /// same clients, so the highest count applies.
     fn add_clients(&mut self, pools: &ClusterPools, index: usize, name: &str, now: Instant) {
         let mut by_check: BTreeMap<&str, Vec<&TargetState>> = BTreeMap::new();
         for state in &pools.targets {

@@ -303,6 +303,8 @@ impl MoveBid {
 
 /// The bid with the smallest loss sorts greatest, so it is at the top of the heap.
 impl Ord for MoveBid {
+    /// Orders proposals to move clients out of a cluster so that a max-heap yields the cheapest move (the
+    /// lowest `break_even_ms`) first. Ties are broken deterministically.
     fn cmp(&self, other: &MoveBid) -> Ordering {
         let by_break_even = other.break_even_ms.total_cmp(&self.break_even_ms);
         by_break_even.then_with(|| {
@@ -312,12 +314,14 @@ impl Ord for MoveBid {
 }
 
 impl PartialOrd for MoveBid {
+    /// Orders proposals to move clients as `cmp` does: the cheapest move is the greatest.
     fn partial_cmp(&self, other: &MoveBid) -> Option<Ordering> {
         Some(self.cmp(other))
     }
 }
 
 impl PartialEq for MoveBid {
+    /// Returns whether two proposals to move clients have the same group, move count, destination and cost.
     fn eq(&self, other: &MoveBid) -> bool {
         self.cmp(other).is_eq()
     }

@@ -69,13 +69,14 @@ impl LoadBalancer {
         }
     }
 
-    /// Restores the demand per cluster that an earlier run learned. The first step applies it immediately.
+    /// Restores the client demand that an earlier run learned from load reports. `saved` is indexed by
+    /// cluster, with `None` where nothing was learned. The first balancing step applies it immediately.
     pub(crate) fn restore_demand(&mut self, saved: Vec<Option<LearnedDemand>>) {
         self.restored_demand = saved;
     }
 
-    /// Returns the result of the latest balancing step: the table of which cluster each share of the clients
-    /// tries first.
+    /// Returns the result of the latest balancing step: a table of which cluster each hash slot (a 64th of
+    /// the clients with the same cluster preference list) tries first.
     pub fn table(&self) -> &BalanceTable {
         &self.table
     }

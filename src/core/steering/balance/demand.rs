@@ -149,8 +149,9 @@ impl DemandEstimator {
         self.report_history[cluster].since_last_report.is_some()
     }
 
-    /// Returns whether `cluster` takes `list`'s clients on behalf of a cluster whose load is known: the first
-    /// one in the list that is open.
+    /// Returns whether clients that `cluster` takes from preference list `list` count as overflow from a
+    /// cluster that reports its load. That is so if `cluster` accepts any of them, and the first cluster in
+    /// the list that does so has a known load.
     fn is_overflow_target(&self, input: &BalanceInput<'_>, list: usize, cluster: usize) -> bool {
         let list = &input.lists()[list];
         let is_open = |index: &usize| input.clusters()[*index].open_slots(list.pool_kind()) != 0;

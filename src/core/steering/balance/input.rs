@@ -95,11 +95,10 @@ impl<'a> WeightedList<'a> {
         Some(WeightedList { clusters, costs_ms, order: None, weight, pool_kind })
     }
 
-    /// Replaces the list's static costs with the current `costs_ms`, indexed by position in the list. `order`
-    /// holds the positions sorted by these costs, cheapest first. The first cluster in the list still counts
-    /// as the clients' home.
-    ///
-    /// Returns `None` if the arguments are inconsistent.
+    /// Replaces the static latency costs of this preference list's clusters with the current `costs_ms`,
+    /// indexed by position in the list. `order` holds the positions sorted by these costs, cheapest first.
+    /// The first cluster in the list still counts as the clients' first choice. Returns `None` if the
+    /// arguments are inconsistent.
     pub(crate) fn with_current_costs(self, costs_ms: &'a [f32], order: &'a [u8]) -> Option<WeightedList<'a>> {
         let costs_ms = costs_ms.get(..self.clusters.len())?;
         let cost = |rank: &u8| costs_ms.get(usize::from(*rank));
@@ -177,7 +176,8 @@ impl<'a> ClusterCapacity<'a> {
         ClusterCapacity { available_fraction: fraction.clamp(MIN_AVAILABLE_FRACTION, 1.0), ..self }
     }
 
-    /// Returns the currently available capacity.
+    /// Returns the load that the cluster can currently carry: its full capacity, scaled by the fraction of it
+    /// that is available.
     pub(crate) fn capacity(&self) -> f64 {
         self.nominal_capacity * self.available_fraction
     }

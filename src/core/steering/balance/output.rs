@@ -105,7 +105,8 @@ pub enum BalanceRole {
 }
 
 impl BalanceRole {
-    /// Returns the role's name in `/status`.
+    /// Returns the name that `/status` shows for a cluster's role in load balancing, such as `sheds` for a
+    /// cluster that sends some of its clients elsewhere.
     pub fn name(self) -> &'static str {
         match self {
             BalanceRole::HomeOnly => "own",

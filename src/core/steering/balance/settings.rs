@@ -30,18 +30,21 @@ impl LoadWatermarks {
         (0.0 < low && low <= high && high <= 1.0).then_some(LoadWatermarks { low, high })
     }
 
-    /// Returns the low watermark. Below it, a cluster takes back the clients that it shed.
+    /// Returns the low watermark, as a fraction of a cluster's capacity. Below this load, a cluster takes
+    /// back the clients that it had sent elsewhere.
     pub(crate) fn low(&self) -> f64 {
         self.low
     }
 
-    /// Returns the midpoint of the two watermarks. From this load up, a cluster sheds the clients that lose
-    /// least, and accepts others only if their alternatives are much farther.
+    /// Returns the midpoint of the low and high watermarks, as a fraction of a cluster's capacity. From this
+    /// load up, a cluster sends away the clients whose latency would rise least, and accepts others only if
+    /// their alternatives are much farther.
     pub(crate) fn middle(&self) -> f64 {
         f64::midpoint(self.low, self.high)
     }
 
-    /// Returns the high watermark. A cluster exceeds it only if no other cluster has spare capacity.
+    /// Returns the high watermark, as a fraction of a cluster's capacity. A cluster's load exceeds it only if
+    /// no other cluster has spare capacity.
     pub(crate) fn high(&self) -> f64 {
         self.high
     }

@@ -136,15 +136,15 @@ pub(super) fn set_bit_positions(mut mask: u64) -> impl Iterator<Item = usize> {
     })
 }
 
-/// Returns `mask` with only its `count` highest set bits kept. The balancer uses this order to pick the
-/// shares of clients that move to a less preferred cluster.
+/// Returns `mask` with only its `count` highest set bits kept. The load balancer uses this to pick the hash
+/// slots of clients that move to a less preferred cluster.
 pub(super) fn highest_set_bits(mask: u64, count: u32) -> u64 {
     let remaining = mask.count_ones().saturating_sub(count);
     mask & !lowest_set_bits(mask, remaining)
 }
 
-/// Returns `mask` with only its `count` lowest set bits kept. The balancer uses this order to pick the shares
-/// of clients that move back to a more preferred cluster.
+/// Returns `mask` with only its `count` lowest set bits kept. The load balancer uses this to pick the hash
+/// slots of clients that move back to a more preferred cluster.
 pub(super) fn lowest_set_bits(mask: u64, count: u32) -> u64 {
     let mut rest = mask;
     for _ in 0..count.min(64) {

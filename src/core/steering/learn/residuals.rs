@@ -64,7 +64,8 @@ struct ClusterDistances<'p> {
 }
 
 impl ClusterDistances<'_> {
-    /// Returns a network's region and position, or `None` if it lacks a country or coordinates.
+    /// Geolocates a client network, and returns its region (country, grid cell and carrier) and its position
+    /// on the globe. Returns `None` if it lacks a country or coordinates.
     fn locate(&self, network: SampleNetwork) -> Option<(NetworkRegion, UnitVector)> {
         NetworkRegion::from_location(self.locations.lookup(network.first_address()))
             .map(|(region, point)| (region, UnitVector::from_point(point)))

@@ -61,8 +61,8 @@ impl<T: SampledItem> SampledSet<T> {
     }
 }
 
-/// Returns whether a key is still in the sample after the rate was halved `halvings` times. The hash is
-/// fixed, so that the same logs give the same table.
+/// Returns whether items with this `key` are still kept after the sampling rate was halved `halvings` times.
+/// The hash is fixed, so that the same logs always give the same learned RTT table.
 fn is_sampled(key: u64, halvings: u32) -> bool {
     splitmix64(key).trailing_zeros() >= halvings
 }

@@ -10,9 +10,11 @@ use crate::steering::rules::{RttRow, RttSource};
 use crate::topology::cluster::{ClusterId, Inventory};
 use crate::topology::geo::vector::UnitVector;
 
-/// Builds the rows of the learned RTT table, each the distance-based estimate plus the long-term `baseline`
-/// correction and the current `delays`. There is a row for each located cluster and each populated grid cell
-/// of every country with usable samples. Carrier rows follow, those based on the most networks first.
+/// Builds the rows of the RTT table that is learned from client measurements. Each RTT is the distance-based
+/// estimate plus a long-term correction from `baseline` and the current extra delay from `delays`.
+///
+/// There is a row for each cluster with coordinates and each populated map grid cell of every country with
+/// usable samples. Rows for individual carriers (ISPs) follow, those measured from the most networks first.
 pub(super) fn build_rows(
     baseline: &RttBaseline,
     delays: &RttCorrections,

@@ -21,7 +21,8 @@ pub struct DataCenterCity {
     aliases: &'static str,
 }
 
-/// Shorthand constructor for table rows.
+/// Creates a row of the built-in table of data center cities. `country` is an ISO code, and `aliases` holds
+/// alternative names, such as airport codes, separated by spaces.
 pub(super) const fn city(
     name: &'static str,
     country: &'static str,

@@ -38,7 +38,8 @@ struct LengthBucket<A> {
 }
 
 impl CompactGeofeed {
-    /// Converts all entries of `feed` to compact form.
+    /// Converts an RFC 8805 geofeed to a form that uses less memory: each distinct location is stored once,
+    /// and the entries are grouped by IP family and prefix length.
     pub fn new(feed: &Geofeed) -> CompactGeofeed {
         let (mut locations, mut ids) = (Vec::new(), HashMap::new());
         let (mut v4, mut v6) = (Vec::new(), Vec::new());
@@ -95,7 +96,7 @@ impl CompactGeofeed {
         self.build_geofeed(entries)
     }
 
-    /// Builds a geofeed from `entries` and this geofeed's metadata.
+    /// Builds a geofeed that contains `entries` and has this geofeed's name and count of skipped lines.
     fn build_geofeed(&self, entries: Vec<GeofeedEntry>) -> Geofeed {
         Geofeed { name: self.name.clone(), entries, skipped_lines: self.skipped_lines }
     }

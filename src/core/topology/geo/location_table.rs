@@ -100,8 +100,9 @@ impl LocationTable {
         })
     }
 
-    /// Overlays the ranges `v4` and `v6` on this table. `combine` computes each new location from the old one
-    /// and the overlay's ID at those addresses. For ID 0, it must leave an unknown location unknown.
+    /// Returns a copy of this address-to-location table with the address ranges `v4` and `v6`, such as those
+    /// of a geofeed, applied on top. `combine` computes each new location from the old one and the ID of the
+    /// overlaid range at those addresses. For ID 0 (no overlay), it must leave an unknown location unknown.
     pub(super) fn overlay_ranges(
         &self,
         v4: &[LocationRange<u32>],
@@ -172,6 +173,7 @@ pub(super) struct LocationInterner {
 }
 
 impl Default for LocationInterner {
+    /// Creates an interner that assigns IDs to distinct locations, with minimal initial capacity.
     fn default() -> LocationInterner {
         LocationInterner::with_capacity(1)
     }
@@ -210,15 +212,16 @@ fn hash_key(location: &GeoLocation) -> impl Eq + Hash {
     (location.continent, location.country, location.subdivision, point, location.asn)
 }
 
-/// Appends a range, unless the last range has the same location.
+/// Appends an address range that begins at `start` and has the location `location_id`, unless the last range
+/// has the same location and so simply continues.
 pub(super) fn push_range<A>(ranges: &mut Vec<LocationRange<A>>, start: A, location_id: u32) {
     if !matches!(ranges.as_slice(), [.., last] if last.location_id == location_id) {
         ranges.push(LocationRange { start, location_id });
     }
 }
 
-/// Merges two range lists. Splits at every boundary of either list and calls `combine` with the two location
-/// IDs.
+/// Merges two sorted lists of address ranges into one, splitting at every boundary of either list. `combine`
+/// computes each piece's location ID from its IDs in `base` and `overlays`.
 fn merge_ranges<A: Copy + Ord>(
     base: &[LocationRange<A>],
     overlays: &[LocationRange<A>],
@@ -286,8 +289,8 @@ fn extract_ranges<A: Copy + Default + Ord>(
     extracted
 }
 
-/// Returns the length of the widest prefix around `address` that fits in `first..end`. `width` is the address
-/// size in bits.
+/// Returns the length of the widest prefix around `address` that fits in the address range `first..end`. An
+/// `end` of `None` means the end of the address space. `width` is the address size in bits.
 fn uniform_prefix_len(address: u64, first: u64, end: Option<u64>, width: u32) -> u8 {
     // The prefix must exclude both neighbors, so it needs one more bit than `address` shares with either.
     let len_excluding = |outside: u64| (address ^ outside).leading_zeros() + 1 - (64 - width);

@@ -89,7 +89,8 @@ impl TreeWalk {
 }
 
 impl<'a> SearchTree<'a> {
-    /// Wraps the tree of `node_count` nodes at the start of `file`.
+    /// Wraps the search tree of `node_count` nodes at the start of the .mmdb `file`. Each node has two
+    /// records of `record_bits` bits. Fails if the file is too short.
     pub(super) fn new(
         file: &'a [u8],
         node_count: u32,
@@ -104,7 +105,8 @@ impl<'a> SearchTree<'a> {
         Ok(SearchTree { nodes, node_count, record_bits, is_ipv6, data_len })
     }
 
-    /// Walks all IPv4 addresses.
+    /// Walks the IPv4 part of an .mmdb search tree, and returns its address ranges with the data record, if
+    /// any, that each points to.
     pub(super) fn walk_v4(&self) -> Result<TreeWalk, SearchTreeError> {
         let mut walker = TreeWalker::new(self, None);
         match (self.is_ipv6, self.find_ipv4_root()) {
@@ -118,7 +120,8 @@ impl<'a> SearchTree<'a> {
         Ok(walker.result)
     }
 
-    /// Walks all IPv6 addresses. Skips the IPv4 subtree wherever it is attached: at ::/96, and often also at
+    /// Walks the IPv6 part of an .mmdb search tree, and returns its address ranges with the data record, if
+    /// any, that each points to. Skips the IPv4 subtree wherever it is attached: at ::/96, and often also at
     /// ::ffff:0:0/96, 2001::/32 and 2002::/16.
     pub(super) fn walk_v6(&self) -> Result<TreeWalk, SearchTreeError> {
         let mut walker = TreeWalker::new(self, self.find_ipv4_root());
@@ -129,7 +132,9 @@ impl<'a> SearchTree<'a> {
         Ok(walker.result)
     }
 
-    /// Walks only the network that contains `address`, or its whole /24 or /56 if that network is smaller.
+    /// Walks only the part of an .mmdb search tree for the network that contains `address`, or for its whole
+    /// /24 or /56 if that network is smaller. Returns the address ranges with their data records; all other
+    /// addresses have no data.
     pub(super) fn walk_subnet(&self, address: IpAddr) -> Result<TreeWalk, SearchTreeError> {
         let (root, skipped_node, address_bits, address_key) = match address {
             IpAddr::V4(v4) => {
@@ -162,7 +167,8 @@ impl<'a> SearchTree<'a> {
         Ok(walker.result)
     }
 
-    /// Returns the root of the IPv4 subtree in a dual-stack tree, if there is one.
+    /// Returns the node at ::/96, where an IPv6 .mmdb search tree keeps the IPv4 addresses. Returns `None` if
+    /// there is no such node or the tree is IPv4-only.
     fn find_ipv4_root(&self) -> Option<u32> {
         let mut node = 0;
         for _ in 0..IPV4_DEPTH {
@@ -239,7 +245,8 @@ impl<'t> TreeWalker<'t> {
         TreeWalker { tree, skipped_node, result: TreeWalk::default(), visited, leaf_budget }
     }
 
-    /// Visits a subtree in address order. `address_bits` is 32 or 128.
+    /// Visits the part of an .mmdb search tree under `root` in address order, and records which data record
+    /// each address range points to. `address_bits` is 32 for IPv4 or 128 for IPv6.
     fn walk_subtree(&mut self, root: PendingSubtree, address_bits: u32) -> Result<(), SearchTreeError> {
         let is_v4 = address_bits == 32;
         let mut stack = vec![root];
@@ -337,6 +344,7 @@ fn ipv4_from_key(key: u64) -> IpAddr {
     IpAddr::V4(((key >> 32) as u32).into())
 }
 
+/// Converts a 128-bit number to an IPv6 address.
 fn ipv6_from_bits(address: u128) -> IpAddr {
     IpAddr::V6(address.into())
 }

@@ -58,7 +58,8 @@ impl RootEntry {
         RootEntry(index >> 7 << 8 | 0x80 | index & 0x7f)
     }
 
-    /// Returns the index of the referenced node, or `None` for a leaf.
+    /// Returns the index of the prefix trie node that this root table entry points to, or `None` if the entry
+    /// holds a lookup result directly.
     #[inline]
     fn node_index(self) -> Option<usize> {
         (self.0 & 0x80 != 0).then_some((self.0 >> 8 << 7 | self.0 & 0x7f) as usize)
@@ -221,19 +222,21 @@ impl PrefixMap {
         PrefixMap::new([], 16)
     }
 
-    /// Returns the value and prefix length for an IPv4 address.
+    /// Looks up an IPv4 address, and returns the value and length of the prefix that contains it.
     #[inline]
     pub(crate) fn get_v4(&self, address: u32) -> (u32, u8) {
         self.get(u64::from(address) << 32)
     }
 
-    /// Returns the value and prefix length for the upper 64 bits of an IPv6 address.
+    /// Looks up an IPv6 address, given as its upper 64 bits, and returns the value and length of the prefix
+    /// that contains it.
     #[inline]
     pub(crate) fn get_v6(&self, upper: u64) -> (u32, u8) {
         self.get(upper)
     }
 
-    /// Returns the value and prefix length for the leading 64 bits of an address.
+    /// Looks up an address, given as its leading 64 bits, and returns the value and length of the prefix that
+    /// contains it.
     #[inline]
     pub(crate) fn get(&self, key: u64) -> (u32, u8) {
         let entry = self.root[(key >> 48) as usize];
@@ -369,6 +372,7 @@ struct PartialNode {
 }
 
 impl PrefixMapBuilder {
+    /// Creates an empty builder for a trie that maps IP prefixes to values.
     fn new() -> PrefixMapBuilder {
         let root = Vec::with_capacity(1 << ROOT_BITS);
         PrefixMapBuilder {

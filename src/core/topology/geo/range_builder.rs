@@ -103,7 +103,8 @@ impl<A: TryFrom<u128>> RangeBuilder<A> {
         }
     }
 
-    /// Starts a range at the unit (IPv4 address or IPv6 /64) that contains `address`.
+    /// Appends an address range with `location_id` that starts at `address`, or in IPv6 at the /64 that
+    /// contains it. Does nothing if the previous range has the same location.
     fn emit_unit(&mut self, address: u128, location_id: u32) {
         let Ok(start) = A::try_from(address >> self.ignored_bits) else { return };
         push_range(&mut self.ranges, start, location_id);

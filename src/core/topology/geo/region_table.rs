@@ -80,8 +80,9 @@ fn decode_region(
     })
 }
 
-/// Decodes the built-in GeoIP table's three columns for one family into address ranges, whose addresses have
-/// type `A`. `country_offsets` holds the location ID of each country's first region.
+/// Decodes one IP family's address ranges from the three columns of the built-in GeoIP region table; `A` is
+/// the family's address type. `country_offsets` holds the location ID of each country's first region. Returns
+/// `None` if the data is corrupt, such as an ID that is not below `location_count`.
 fn decode_ranges<A: TryFrom<u64>>(
     [starts, countries, regions]: &[Vec<u8>; 3],
     country_offsets: &[u32],

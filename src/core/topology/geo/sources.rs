@@ -57,7 +57,8 @@ pub fn lookup_in_each_source<'a>(
     geofeeds.iter().map(lookup_geofeed).chain(databases.into_iter().map(lookup_database)).collect()
 }
 
-/// Derives a missing country, continent and point from the known fields.
+/// Fills in a location's missing fields from its known ones: the country from the subdivision, the continent
+/// from the country, and the coordinates from the subdivision or country.
 fn fill_derived_fields(location: GeoLocation) -> GeoLocation {
     let country = location.country.or(location.subdivision.map(|subdivision| subdivision.country()));
     let point = || {

@@ -103,7 +103,8 @@ pub(super) fn normalize_name(name: &str, ignored_words: &[&str]) -> String {
     words.filter(|word| !ignored_words.contains(word)).collect()
 }
 
-/// Shorthand constructor for table rows.
+/// Creates a row of the built-in table of subdivisions (states and provinces), with the ISO 3166-2 code,
+/// names, coordinates and population.
 const fn row(code: &'static str, names: &'static str, lat: f64, lon: f64, population: f64) -> SubdivisionRow {
     SubdivisionRow { code, names, lat, lon, population }
 }

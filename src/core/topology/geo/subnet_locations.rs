@@ -38,8 +38,9 @@ pub struct SubnetSegment {
 }
 
 impl SubnetLocations {
-    /// Collects the locations in the subnet of `address`. `lookup_sources` returns each source's data for an
-    /// address in that subnet.
+    /// Divides the /24 or /56 that contains `address` into ranges with the same location in `locations`. Each
+    /// range also stores what every GeoIP database and geofeed says about it, which `lookup_sources` returns
+    /// for an address.
     pub fn new(
         address: IpAddr,
         locations: &LocationTable,

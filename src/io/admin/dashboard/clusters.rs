@@ -39,7 +39,8 @@ pub(super) enum ClusterUtilization {
 }
 
 impl ClusterUtilization {
-    /// Computes a cluster's utilization. Returns `None` if load balancing is disabled.
+    /// Computes the fraction of a cluster's capacity that is in use, whether reported or estimated, for the
+    /// dashboard. Returns `None` if load balancing is disabled.
     pub(super) fn from_cluster(cluster: &ClusterStatus) -> Option<ClusterUtilization> {
         let load = cluster.load.as_ref()?;
         Some(match load.known {
@@ -134,7 +135,8 @@ fn render_node_table(cluster: &ClusterStatus) -> Markup {
     }
 }
 
-/// Returns the distinct values of `field` across `targets`, in order of first appearance.
+/// Returns the distinct values of `field` across the health check results in `targets`, in order of first
+/// appearance.
 fn distinct_values<'t>(
     targets: &[&'t TargetStatus],
     field: impl Fn(&'t TargetStatus) -> &'t str,
@@ -171,7 +173,8 @@ fn is_in_rotation_despite_failures(target: &TargetStatus) -> bool {
     (target.held_down_for_s.is_some() || fails_partly) && target.counts_as != DisplayState::Down
 }
 
-/// Renders a node's check failures, overrides and warnings.
+/// Renders a node's health check failures, overrides and warnings for the dashboard. `targets` has one status
+/// for each combination of the node's addresses and health checks.
 fn render_check_results(targets: &[&TargetStatus]) -> Markup {
     let (problems, address_count) =
         (group_by_problem(targets), distinct_values(targets, |target| &target.address).len());

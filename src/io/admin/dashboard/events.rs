@@ -118,7 +118,8 @@ fn kind_label(kind: &str) -> &str {
     }
 }
 
-/// Renders recent events, omitting nodes that were only briefly suspect.
+/// Renders the dashboard's list of recent server events. Omits minor health changes, such as a node that was
+/// only briefly suspected of being down.
 pub(super) fn render_events(events: &[Value]) -> Markup {
     let groups = group_events(events);
     html! {

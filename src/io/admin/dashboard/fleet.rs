@@ -7,7 +7,8 @@ use super::{render_heading, render_state};
 use steerdns_core::observability::alert::git_sync::short_commit_id;
 use steerdns_core::observability::status::FleetStatus;
 
-/// Returns the dashboard's label for an entry of [`FleetStatus::differ`].
+/// Returns the dashboard's label for a kind of state in which the fleet's nameservers disagree (an entry of
+/// [`FleetStatus::differ`]), such as `configuration` for `files`.
 fn difference_label(what: &str) -> &str {
     match what {
         "files" => "configuration",

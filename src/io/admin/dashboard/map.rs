@@ -78,7 +78,8 @@ fn render_service_selector(services: &[&str], selected: &str) -> Markup {
     }
 }
 
-/// Renders the map as text: the countries that each cluster serves, and where queries come from.
+/// Renders the text version of the dashboard's world map: the countries that each cluster serves, and where
+/// queries come from.
 fn render_text_summary(map: &CoverageMap) -> Markup {
     let is_main_cluster = |part: &AreaCoverage, cluster: &str| {
         part.by.first().is_some_and(|(by, _)| by.as_deref() == Some(cluster)) && part.country.is_some()
@@ -112,7 +113,8 @@ struct MapMarker<'m> {
 }
 
 impl MapMarker<'_> {
-    /// Returns the radius to draw, which depends on whether the marker shows the `down` state.
+    /// Returns the radius of a cluster's marker on the dashboard's world map. A cluster that is down has a
+    /// different radius.
     fn radius(&self) -> f64 {
         if self.icon == "down" { DOWN_MARKER_RADIUS } else { MARKER_RADIUS }
     }
@@ -126,7 +128,8 @@ struct LabelPosition {
     anchor: &'static str,
 }
 
-/// Renders the map as SVG.
+/// Renders the dashboard's world map as SVG: land colored by the cluster that serves it, circles for query
+/// sources, and a marker with each cluster's health.
 fn render_svg(map: &CoverageMap, status: &ServerStatus) -> Markup {
     let markers = build_markers(map, status);
     let labels = layout_labels(&markers);
@@ -191,7 +194,8 @@ fn project_point(point: GeoPoint) -> (f64, f64) {
     ((x * CELL_SIZE).round(), (y * CELL_SIZE).round())
 }
 
-/// Builds a marker for each cluster, and moves overlapping markers apart.
+/// Builds each cluster's marker for the dashboard's world map, with its position, color and health, and moves
+/// overlapping markers apart.
 fn build_markers<'m>(map: &'m CoverageMap, status: &ServerStatus) -> Vec<MapMarker<'m>> {
     let marker = |(served, hue): (&'m ClusterCoverage, usize)| {
         let cluster = status.clusters.iter().find(|cluster| *cluster.cluster == *served.cluster);
@@ -221,8 +225,8 @@ fn cluster_position(served: &ClusterCoverage) -> (f64, f64) {
     GeoPoint::new(lat, lon).map_or((0.0, 0.0), project_point)
 }
 
-/// Assigns a hue to each cluster. Each cluster in turn gets the hue whose nearest existing use is farthest
-/// away, so that neighbors differ.
+/// Returns a color index for each cluster on the dashboard's world map. Each cluster in turn gets the hue
+/// whose nearest existing use is farthest away, so that neighbors differ.
 pub(super) fn assign_hues(map: &CoverageMap) -> Vec<usize> {
     let mut assigned: Vec<((f64, f64), usize)> = Vec::new();
     for pos in map.clusters.iter().map(cluster_position) {
@@ -237,7 +241,7 @@ pub(super) fn assign_hues(map: &CoverageMap) -> Vec<usize> {
     assigned.into_iter().map(|(_, hue)| hue).collect()
 }
 
-/// Moves overlapping markers apart.
+/// Moves overlapping cluster markers on the dashboard's world map apart.
 fn separate_markers(markers: &mut [MapMarker]) {
     for _ in 0..SEPARATION_PASSES {
         for index in 1..markers.len() {

@@ -32,7 +32,9 @@ pub(super) fn favicon_url(summary: &ProblemSummary) -> &'static str {
     }
 }
 
-/// Renders the headline, all current problems, and the alerts whose resolution has not been sent yet.
+/// Renders the dashboard's summary of the server's health: a headline, all current problems, and the resolved
+/// alerts whose resolution notification has not been sent yet. `map`, if given, adds the share of clients
+/// affected.
 pub(super) fn render_problems(status: &ServerStatus, map: Option<&CoverageMap>) -> Markup {
     let summary = &status.account;
     let has_problems = summary.problem_count() > 0;

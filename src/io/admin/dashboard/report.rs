@@ -23,7 +23,7 @@ td:first-child, td.short { white-space: nowrap; } .grave td:first-child { box-sh
 .grave .timeline span { background: var(--bad); }
 ";
 
-/// Renders a report as an HTML page. All tables share one timeline, which spans all of their rows.
+/// Renders an incident report as an HTML page. All tables share one timeline, which spans all of their rows.
 pub fn render_report_html(document: &ReportDocument) -> String {
     let spans = || document.sections.iter().flat_map(|section| &section.rows).filter_map(|row| row.span);
     let timeline_ms =
@@ -70,7 +70,8 @@ fn render_section(section: &ReportSection, timeline_ms: (u64, u64)) -> Markup {
     }
 }
 
-/// Renders a table row, with a bar for its time span on the timeline from `start_ms` to `end_ms`.
+/// Renders a row of an incident report table, with a bar for its time span on the timeline from `start_ms` to
+/// `end_ms`.
 fn render_row(row: &ReportRow, (start_ms, end_ms): (u64, u64)) -> Markup {
     let percent = |ms: u64| 100.0 * ms as f64 / end_ms.saturating_sub(start_ms).max(1) as f64;
     html! {

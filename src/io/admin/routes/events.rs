@@ -99,7 +99,8 @@ struct EventSubscriber {
 }
 
 impl EventSubscriber {
-    /// Streams events until the client disconnects or is too slow, or the server stops.
+    /// Sends the entries of the server's event log to an HTTP client as server-sent events, until the client
+    /// disconnects or is too slow, or the server stops.
     async fn stream_events(mut self, events: Arc<EventLog>, mut sender: Sender<Bytes>) {
         // Sent immediately, so that a browser knows that it is connected.
         let mut text = String::from("retry: 2000\n\n");

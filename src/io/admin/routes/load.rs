@@ -88,7 +88,8 @@ fn parse_body<T: DeserializeOwned + Default>(body: &str) -> T {
     object.and_then(|object| serde_json::from_value(object.into())).unwrap_or_default()
 }
 
-/// Checks that the peer may report load. Host is not checked, because nodes do not know our names.
+/// Checks that `peer` may submit a node's load report: it uses the control socket, or `token` grants the push
+/// role. The Host header is not checked, because nodes do not know this server's host names.
 fn authorize_push(backend: &SharedBackend, peer: &AdminPeer, token: Option<&str>) -> Result<(), ApiError> {
     match peer {
         AdminPeer::ControlSocket(_) => Ok(()),

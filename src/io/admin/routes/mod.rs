@@ -68,6 +68,7 @@ async fn handle_not_found(uri: Uri) -> Response {
     ApiError::new(StatusCode::NOT_FOUND, message).into_response()
 }
 
+/// Returns a 405 error that names the method and path and refers to `/openapi.json`.
 async fn handle_method_not_allowed(method: Method, uri: Uri) -> ApiError {
     let message = format!("method `{method}` is not allowed for `{}`; see /openapi.json", uri.path());
     ApiError::new(StatusCode::METHOD_NOT_ALLOWED, message)
@@ -79,6 +80,7 @@ struct TextBody(String);
 impl<S: Send + Sync> FromRequest<S> for TextBody {
     type Rejection = ApiError;
 
+    /// Reads the request body as UTF-8 text, and reports a failure as an `ApiError`.
     async fn from_request(request: Request, state: &S) -> Result<TextBody, ApiError> {
         let text = String::from_request(request, state).await;
         text.map(TextBody).map_err(|rejection| ApiError::new(rejection.status(), rejection.body_text()))

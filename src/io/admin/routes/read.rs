@@ -33,7 +33,8 @@ const DEFAULT_AUDIT_ENTRIES: u64 = 100;
 /// seconds to respond.
 const MAX_CONCURRENT_HISTORY_READS: usize = 8;
 
-/// Returns the read-only routes. `disk_permits` limits how many requests read the disk concurrently.
+/// Returns the admin API's read-only HTTP routes, such as `/status`, `/metrics` and `/explain`.
+/// `disk_permits` limits how many requests read the disk concurrently.
 pub(super) fn routes(disk_permits: &Arc<Semaphore>) -> Router<SharedBackend> {
     let (disk_permits, audit_permits, records_permits) =
         (Arc::clone(disk_permits), Arc::clone(disk_permits), Arc::clone(disk_permits));
@@ -88,6 +89,7 @@ pub(super) fn json_response(text: impl Into<Body>) -> Response {
     ([(header::CONTENT_TYPE, "application/json")], text.into()).into_response()
 }
 
+/// Serializes `value` as JSON. Returns an empty body if serialization fails.
 fn serialize_json(value: &impl Serialize) -> Bytes {
     serde_json::to_vec(value).unwrap_or_default().into()
 }

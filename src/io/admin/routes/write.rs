@@ -27,7 +27,8 @@ struct MalformedRequest {
     audit_action: Option<&'static str>,
 }
 
-/// Returns the routes that change the server's state.
+/// Returns the admin API's HTTP routes that change the server's state, such as `/reload`, `/overrides` and
+/// `/rollback`.
 pub(super) fn routes() -> Router<SharedBackend> {
     Router::new()
         .route("/reload", post_change(parse_reload))
@@ -55,8 +56,9 @@ fn delete_change(parse: RequestParser) -> MethodRouter<SharedBackend> {
     })
 }
 
-/// Deserializes and applies an operator's change. Overwrites the `who` parameter with the operator's full
-/// identity.
+/// Handles an admin API request that changes the server's state, such as a reload or an override: converts
+/// `params` with `parse` and applies the result. Overwrites the `who` parameter with the operator's full
+/// identity for the audit log.
 async fn handle_change(
     parse: RequestParser,
     operator: OperatorAccess,

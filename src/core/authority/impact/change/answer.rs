@@ -18,11 +18,13 @@ pub(super) struct ListAnswer {
 }
 
 impl ListAnswer {
-    /// Returns the moves that replacing this answer with `new` causes: the old and new assignment, and the
-    /// largest fraction of the clients that makes the move.
+    /// Returns which clients change cluster if a configuration change replaces the clusters in this DNS
+    /// answer with those in `new`. Each entry has the old and new cluster, and the largest fraction of the
+    /// clients that makes the move.
     ///
-    /// If the chosen cluster changes, all clients move with it, as they do if the order is preserved.
-    /// Otherwise, clients move from the clusters whose part shrinks to those whose part grows.
+    /// If the first cluster changes, all clients move with it, as they do if resolvers preserve the record
+    /// order. Otherwise, clients move from the clusters whose part of the answer shrinks to those whose part
+    /// grows.
     pub(super) fn moves_to(&self, new: &ListAnswer) -> Vec<((KeyedAssignment, KeyedAssignment), f64)> {
         if self.first != new.first {
             return vec![((self.first, new.first), 1.0)];
@@ -40,7 +42,8 @@ impl ListAnswer {
         std::iter::once(self.first).chain(self.others.iter().copied())
     }
 
-    /// Returns the fraction of the clients that use `cluster` if the records are shuffled.
+    /// Returns the fraction of the clients with this DNS answer that connect to `cluster` if resolvers
+    /// shuffle the records: an equal part for each cluster in the answer, and 0 for any other.
     fn fraction_of(&self, cluster: KeyedAssignment) -> f64 {
         if self.clusters().any(|listed| listed == cluster) {
             1.0 / (self.others.len() + 1) as f64
@@ -49,8 +52,8 @@ impl ListAnswer {
         }
     }
 
-    /// Returns the clusters that get more of the clients from this answer than from `other`, each with the
-    /// difference.
+    /// Returns the clusters that get a larger fraction of the clients from this DNS answer than from `other`,
+    /// each with the difference. Assumes that clients spread evenly over the clusters in an answer.
     fn surplus_over(&self, other: &ListAnswer) -> Vec<(KeyedAssignment, f64)> {
         let differences =
             self.clusters().map(|cluster| (cluster, self.fraction_of(cluster) - other.fraction_of(cluster)));

@@ -214,8 +214,8 @@ impl ChangeReport {
         change
     }
 
-    /// Returns the service group with the largest share of moved clients, weighted by queries if those are
-    /// known.
+    /// Returns the group of services for which the configuration change moves the largest share of clients to
+    /// another cluster, weighted by queries if those are known. Returns `None` if no client moves.
     pub fn most_moved_group(&self) -> Option<&ServiceMoves> {
         let weight = |group: &ServiceMoves| group.moved.queries.unwrap_or(group.moved.share);
         let moved = self.moves.iter().filter(|group| group.moved.share > 0.0);

@@ -118,7 +118,8 @@ fn describe_rtt_change(sides: [(&DiffSide<'_>, &RoutingMap); 2]) -> Option<Strin
 }
 
 impl DiffSide<'_> {
-    /// Returns the maximum number of clusters in an answer of `route`.
+    /// Returns the `spread_answers` setting of the service behind `route`: the maximum number of clusters
+    /// whose addresses appear in one DNS answer.
     fn spread_answers(&self, route: &ServiceRoute) -> u8 {
         self.snapshot.plan.services[route.service.0 as usize].spread_answers
     }
@@ -197,8 +198,9 @@ impl<'s> DiffAssigner<'s> {
         DiffAssigner { sides, keys, key_indexes, cache: HashMap::new() }
     }
 
-    /// Returns the clusters assigned to the clients of each preference list of `route`, in the old (`side` 0)
-    /// or new (1) plan. With all nodes up, all clients of a list get the same ones.
+    /// Returns the clusters in a service's DNS answer for each distinct cluster preference order of its
+    /// clients, under the old (`side` 0) or new (1) configuration. With all nodes up, all clients with the
+    /// same order get the same clusters.
     fn assign_lists(&mut self, side: usize, route: &ServiceRoute) -> Rc<[ListAnswer]> {
         let DiffAssigner { sides, key_indexes, cache, .. } = self;
         let (snapshot, spread) = (sides[side].snapshot, sides[side].spread_answers(route));
@@ -222,8 +224,9 @@ impl<'s> DiffAssigner<'s> {
         assignment.cluster().map(|index| self.keys[usize::from(index)].to_string())
     }
 
-    /// Converts a cluster assignment from the numbering shared by both compared plans to the cluster IDs of
-    /// the old (`side` 0) or new (1) plan. Returns `ServFail` if that plan does not have the cluster.
+    /// Converts a cluster assignment from the numbering shared by both compared configurations to the cluster
+    /// IDs of the old (`side` 0) or new (1) one. Returns `ServFail` if that configuration does not have the
+    /// cluster.
     fn resolve_in_plan(&self, side: usize, assignment: KeyedAssignment) -> ClientAssignment {
         let id = |key_index| {
             self.key_indexes[side]
@@ -237,7 +240,8 @@ impl<'s> DiffAssigner<'s> {
             .map_or(ClientAssignment::ServFail, |id| assignment.map_cluster(|_| id))
     }
 
-    /// Returns whether the cluster has the same location in both plans.
+    /// Returns whether the cluster in `assignment` has the same geographic location in the old and the new
+    /// configuration.
     fn has_same_location(&self, assignment: KeyedAssignment) -> bool {
         let location = |side: usize| {
             let id = self.resolve_in_plan(side, assignment).cluster()?;
@@ -287,8 +291,8 @@ struct MapSweep<'s> {
 }
 
 impl MapSweep<'_> {
-    /// Compares the old and new `policy_map` over the address `ranges` of one family, and records the clients
-    /// whose cluster changes. `total` is the family's client count.
+    /// Compares the old and new client-to-cluster maps in `policy_map` over the address `ranges` of one
+    /// family, and records the clients whose cluster changes. `total` is the family's client count.
     fn sweep_family(
         &mut self,
         family: IpFamily,
@@ -338,8 +342,9 @@ impl MapSweep<'_> {
         }
     }
 
-    /// Records the moves of the clients in an address range whose old and new ranked lists are `from` and
-    /// `to`, as a share of `total` clients.
+    /// Records which clients in an address range change cluster between the old and new configuration, as a
+    /// share of `total` clients. `from` and `to` are the indexes of the range's old and new cluster
+    /// preference lists.
     fn compare_answers(&mut self, family: IpFamily, [from, to]: [u32; 2], range: (u64, u64), total: f64) {
         let (old_answers, new_answers) = (self.old_assignments, self.new_assignments);
         let (old, new) = (&old_answers[from as usize], &new_answers[to as usize]);

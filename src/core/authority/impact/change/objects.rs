@@ -255,7 +255,8 @@ fn describe_dnssec_settings(plan: &Plan) -> BTreeMap<String, Vec<String>> {
     details.collect()
 }
 
-/// Returns the configuration keyword for `value`.
+/// Returns the configuration keyword that the table `keywords` pairs with `value`, or an empty string if
+/// there is none.
 fn find_keyword<T: Copy + PartialEq>(keywords: &[(&'static str, T)], value: T) -> &'static str {
     keywords.iter().find(|(_, candidate)| *candidate == value).map_or("", |(keyword, _)| keyword)
 }

@@ -202,7 +202,8 @@ pub(super) fn abbreviate_names(names: &[String], noun: &str) -> String {
     }
 }
 
-/// Formats a message about the clients of a service group that lose their answer.
+/// Formats a message that says what share of these services' clients no longer get a usable answer after a
+/// configuration change.
 pub(super) fn format_unanswered(group: &ServiceMoves) -> String {
     let (share, types) = (format_percent(group.unanswered.share), group.types.join(" and "));
     format!(
@@ -211,7 +212,8 @@ pub(super) fn format_unanswered(group: &ServiceMoves) -> String {
     )
 }
 
-/// Explains why `spread_answers` moves clients although their nearest cluster may be unchanged.
+/// Returns a note for the change report that gives the old and new `spread_answers` (clusters per DNS
+/// answer), and explains why it moves clients although their nearest cluster may be unchanged.
 fn describe_spread(SpreadChange { before, after }: SpreadChange) -> String {
     let value =
         if before == after { format!("is {after}") } else { format!("changes from {before} to {after}") };
@@ -224,8 +226,9 @@ fn describe_spread(SpreadChange { before, after }: SpreadChange) -> String {
 /// Number of moves to list if all of them are small.
 const SMALL_LISTED: usize = 5;
 
-/// Selects the moves that get their own line, and counts the rest. Moves between working clusters below 0.1%
-/// are omitted. If all moves are that small, as when a single carrier moves, the largest few are listed.
+/// Selects which moves of clients between clusters get their own line in a configuration change report, and
+/// counts the rest. Moves of less than 0.1% of the clients between working clusters are omitted. If all moves
+/// are that small, as when a single carrier moves, the largest few are listed.
 fn select_listed_moves(moves: &[ConfigMove]) -> (Vec<&ConfigMove>, usize) {
     let mut listed: Vec<&ConfigMove> = moves
         .iter()

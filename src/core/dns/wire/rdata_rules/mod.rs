@@ -93,7 +93,8 @@ pub(crate) fn is_singleton(rtype: u16) -> bool {
     rtype == RESINFO
 }
 
-/// Splits `wire` into its first character-string and the remaining bytes.
+/// Splits `wire` into the content of its first character-string (RFC 1035 §3.3) and the remaining bytes.
+/// Returns `None` if `wire` is empty or the string is truncated.
 fn split_string(wire: &[u8]) -> Option<(&[u8], &[u8])> {
     let (len, rest) = wire.split_first()?;
     rest.split_at_checked(usize::from(*len))

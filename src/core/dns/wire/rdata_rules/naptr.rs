@@ -32,7 +32,8 @@ pub(super) fn has_valid_regexp(rdata: &[u8]) -> bool {
     regexp().is_some_and(|regexp| regexp.is_empty() || check_substitution(regexp).is_some())
 }
 
-/// Validates `!expression!replacement!flags`, where `!` is any delimiter. Returns `None` if it is invalid.
+/// Validates the substitution expression in a NAPTR record's REGEXP field: `!expression!replacement!flags`,
+/// where `!` is any delimiter. Returns `None` if it is invalid.
 fn check_substitution(text: &[u8]) -> Option<()> {
     let (&delimiter, rest) = text.split_first()?;
     if matches!(delimiter, b'0'..=b'9' | b'\\' | b'i') || text.contains(&0) {
@@ -50,7 +51,8 @@ fn check_substitution(text: &[u8]) -> Option<()> {
     }
 }
 
-/// Splits `text` at the first unescaped delimiter.
+/// Splits `text` at the first `delimiter` that is not escaped with a backslash. Returns `None` if there is
+/// none.
 fn split_at_delimiter(text: &[u8], delimiter: u8) -> Option<(&[u8], &[u8])> {
     let mut offset = 0;
     while *text.get(offset)? != delimiter {

@@ -23,7 +23,7 @@ pub(crate) fn target_name(rdata: &[u8]) -> Option<Name> {
     Name::from_wire(rdata.get(2..)?)
 }
 
-/// Returns the addresses in `ipv4hint` and `ipv6hint`.
+/// Returns the addresses in the `ipv4hint` and `ipv6hint` parameters of SVCB or HTTPS RDATA.
 pub(crate) fn address_hints(rdata: &[u8]) -> impl Iterator<Item = IpAddr> {
     parameters(rdata).flat_map(|(key, value)| {
         let value_for = |wanted_key| if key == wanted_key { value } else { &[][..] };
