@@ -70,7 +70,13 @@ fn installs_from_a_git_url() {
     // The clone contains only the current commit, without uncommitted edits.
     let cloned = Command::new("git").args(["clone", "--quiet", MANIFEST_DIR]).arg(&clone).status();
     assert!(cloned.unwrap().success());
-    assert_installs(&["--debug", "--git", &format!("file://{}", clone.display())]);
+    // Cargo assumes that a Git checkout never changes, so it would reuse the internal crates that any earlier
+    // commit left in the shared build directory. A profile setting that depends on the commit prevents that,
+    // also for the crates that depend on core.
+    let head = Command::new("git").args(["rev-parse", "HEAD"]).current_dir(&clone).output().unwrap().stdout;
+    let units = 256 + u32::from_str_radix(str::from_utf8(&head[..4]).unwrap(), 16).unwrap();
+    let profile = format!("profile.dev.package.steerdns-core.codegen-units={units}");
+    assert_installs(&["--debug", "--config", &profile, "--git", &format!("file://{}", clone.display())]);
 }
 
 #[test]
