@@ -157,7 +157,8 @@ fn check_xdp(server: &ServerConfig) -> Option<Diagnostic> {
     ))
 }
 
-/// Returns a warning for each learned RTT table that is older than `measurements_age`.
+/// Returns a warning for each table of client-to-cluster round-trip times, as built by `steerdns learn`, that
+/// is older than the `[alert] measurements_age` setting.
 fn check_rtt_table_age(loaded: &LoadedConfig) -> Vec<Diagnostic> {
     let old = stale_measurement_conditions(&loaded.plan, loaded.alerts.max_measurement_age, unix_now());
     let warning =

@@ -95,8 +95,8 @@ impl DiffArgs {
         }
     }
 
-    /// Loads both versions, prints their differences, and returns the exit status that the --fail-if options
-    /// call for.
+    /// Loads the old and new configuration for `steerdns diff`, prints their differences, and returns the
+    /// exit status that the --fail-if options call for.
     fn compare_versions(&self) -> Result<ExitCode, String> {
         let old = self.load_version(&self.old)?;
         let new = match &self.new {
@@ -289,7 +289,7 @@ impl ConfigVersion {
         removed.into_iter().map(format_message).collect()
     }
 
-    /// Borrows this configuration version's snapshot, GeoIP table and zones as the old or new side of a
+    /// Borrows this configuration version's routing state, GeoIP table and zones as the old or new side of a
     /// `steerdns diff` comparison.
     fn as_side(&self) -> DiffSide<'_> {
         let ConfigVersion { locations, zones, simulation, .. } = self;

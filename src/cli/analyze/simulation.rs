@@ -132,7 +132,8 @@ impl FailureSimulator<'_> {
         inventory.ids().filter(is_affected).collect()
     }
 
-    /// Returns how many nodes `kill` matches that are not already down.
+    /// Returns how many nodes would newly fail in a simulation: those that the `kill` selectors match and
+    /// that are not already down.
     fn count_affected_nodes(&self, kill: &[NodeSelector]) -> usize {
         let is_down = |cluster: &Cluster, node: &Node| {
             self.baseline.down.iter().any(|selector| selector.matches_node(cluster, node))

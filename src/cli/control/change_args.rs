@@ -53,7 +53,8 @@ impl ChangeArgs {
         self.print_reply(self.post(path, request))
     }
 
-    /// Sends a DELETE request with `request` as its query string, and prints its outcome.
+    /// Sends a DELETE request to `path` on the running server's control socket, with `request` as its query
+    /// string, and prints the outcome.
     pub(crate) fn delete_and_print(&self, path: &str, request: &impl Serialize) -> ExitCode {
         let uri = format!("{path}?{}", to_query_string(request));
         self.print_reply(self.server.send_request("DELETE", &uri, String::new()))

@@ -42,8 +42,8 @@ impl AwaitedOverride {
         }
     }
 
-    /// Finds this `drain` or `down` override in the server's current `overrides`, and returns how close its
-    /// nodes are to being safe to stop.
+    /// Finds this override, which takes nodes out of DNS answers (`drain` or `down`), in the server's current
+    /// `overrides`, and returns how close those nodes are to being safe to shut down.
     ///
     /// # Errors
     /// Waiting is futile: the override has ended, or its nodes are in rotation.

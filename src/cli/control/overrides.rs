@@ -97,8 +97,8 @@ impl SetOverrideArgs {
     }
 }
 
-/// Prints `message`, and asks the operator to confirm the rejected change. Returns `false` without a
-/// terminal.
+/// Prints `message`, the server's reason for rejecting a health override such as a drain, and asks the
+/// operator whether to apply it anyway. Returns `false` without a terminal.
 fn prompt_for_confirmation(message: &str) -> bool {
     if !io::stdin().is_terminal() {
         return false;

@@ -53,7 +53,8 @@ pub(crate) struct RecordsArgs {
 }
 
 impl RecordsArgs {
-    /// Lists or deletes the matching dynamic records on the running server.
+    /// Runs `steerdns records`, which lists or deletes the dynamic (RFC 2136) DNS records that match the
+    /// command-line filters on the running server.
     pub(crate) fn run(self) -> ExitCode {
         let result = if self.remove {
             self.delete_records()

@@ -89,7 +89,8 @@ impl DemoArgs {
         }
     }
 
-    /// Starts the mock nodes, and the nameserver that probes them. A reload reads the demo's files again.
+    /// Starts the demo's mock nodes, and the nameserver that health-checks them, from the steerdns.toml at
+    /// `config`. A reload reads the demo's files again.
     fn start_servers(self, config: PathBuf) -> Result<(Server, Arc<MockNodeSet>), StartError> {
         let has_ipv6 = TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).is_ok();
         if !has_ipv6 {
@@ -126,8 +127,9 @@ impl DemoArgs {
     }
 }
 
-/// Prints the welcome text with commands to try. Unless `is_first`, another demo is running, so the commands
-/// include this one's --config.
+/// Prints the welcome text of `steerdns demo`, with commands to try. Unless `is_first`, another demo is
+/// running, so the commands include this one's --config. `player` is the listener of the video player page,
+/// if any.
 fn print_welcome(server: &Server, demo_dir: &DemoDir, is_first: bool, player: Option<&TcpListener>) {
     let address = server.addresses().first().copied();
     let (host, port) =

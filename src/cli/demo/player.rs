@@ -31,8 +31,9 @@ async fn handle_connection(mut stream: TcpStream, page: String) -> std::io::Resu
     send_response(stream, "text/html; charset=utf-8", page.as_bytes()).await
 }
 
-/// Renders the HTML of the demo's video player page. Fills in the URL of the server's listener at `steering`,
-/// and the URL of the local mock server for each node address.
+/// Renders the HTML of the demo's video player page. Fills in the URL of the server's HTTP listener at
+/// `steering`, and the URL of the local mock server for each node address in `snapshot_cell`, the server's
+/// current state.
 fn render_page(snapshot_cell: &SnapshotCell, steering: SocketAddr) -> String {
     let snapshot = snapshot_cell.load();
     let nodes = snapshot.plan.inventory.clusters.iter().flat_map(|cluster| &cluster.nodes);

@@ -63,8 +63,8 @@ pub(crate) struct DrillClient {
 }
 
 impl DrillClient {
-    /// Creates a client that queries `server` from the server's own IP address, because the server chose the
-    /// queries for a resolver at that address.
+    /// Creates a DNS client for a failover drill's test queries to `server`. It connects from the server's
+    /// own IP address, because the server chose the queries for a resolver at that address.
     pub(crate) fn new(server: SocketAddr) -> DrillClient {
         DrillClient { server, stream: None, id: 0 }
     }
@@ -106,7 +106,7 @@ impl DrillClient {
     }
 }
 
-/// Connects to `server` from the same IP address.
+/// Opens a TCP connection to the local `server`, using the server's own IP address as the source address.
 async fn connect_from_same_ip(server: SocketAddr) -> io::Result<TcpStream> {
     let socket = if server.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
     socket.bind(SocketAddr::new(server.ip(), 0))?;

@@ -248,8 +248,8 @@ impl DrillArgs {
         worst.collect()
     }
 
-    /// Prints the reports in the selected format. A report with a failure domain is labeled as the worst
-    /// single failure of that kind.
+    /// Prints how each simulated failure affects clients, in the selected output format. A report paired with
+    /// a failure domain (node, cluster or region) is labeled as the worst single failure of that kind.
     fn print_impacts(&self, impacts: &[(Option<FailureDomain>, ImpactReport)]) {
         if self.format == ImpactFormat::Json {
             print_stdout(serde_json::to_string_pretty(&impacts_to_json(impacts)).unwrap_or_default() + "\n");

@@ -54,7 +54,8 @@ pub(crate) struct LiveDrillArgs {
 }
 
 impl LiveDrillArgs {
-    /// Returns whether `--real` was given.
+    /// Returns whether `--real` was given, which runs the failover drill on the running server instead of
+    /// simulating it.
     pub(crate) fn is_requested(&self) -> bool {
         self.real
     }
@@ -151,12 +152,15 @@ impl LiveDrillArgs {
 struct DrillControl(PathBuf);
 
 impl DrillControl {
-    /// Asks the server to start a live drill.
+    /// Asks the running server to start a live failover drill, in which it treats the nodes in `request` as
+    /// failed. Returns the server's description of the drill, including the affected addresses and the test
+    /// queries to send.
     async fn start_drill(&self, request: &DrillRequest) -> Result<DrillDescription, String> {
         request_json(&self.0, "POST", "/drill", serde_json::to_string(request).unwrap_or_default()).await
     }
 
-    /// Sends a request without a body over the control socket, and returns the status of the drill.
+    /// Sends a request without a body over the server's control socket, and returns the status of the live
+    /// failover drill from the reply.
     async fn request_status(&self, method: &str, path: &str) -> Result<DrillStatus, String> {
         request_json(&self.0, method, path, String::new()).await
     }
@@ -266,9 +270,9 @@ impl DrillMonitor {
         })
     }
 
-    /// Repeats each test query of a failover drill until its answer contains an address that the drill will
-    /// fail, and records whether it did. The server splits clients into hash slots, and gives a resolver each
-    /// slot's addresses in turn, so this tries at most once per slot.
+    /// Repeats each test query before a failover drill until its answer contains an address that the drill
+    /// will fail, and records whether it did. The server rotates a resolver's answers through a fixed number
+    /// of address selections (`SLOTS`), so this tries at most that many times.
     async fn find_affected_answers(&mut self) {
         for stats in &mut self.queries {
             for _ in 0..SLOTS {
@@ -281,8 +285,9 @@ impl DrillMonitor {
         }
     }
 
-    /// Sends each of the drill's test queries once, and records when an answer last contained a failed
-    /// address. If the drill `is_over`, only counts whether there is an answer.
+    /// Sends each of the failover drill's test queries once, and records when an answer last contained the
+    /// address of a node that the drill failed. If the drill `is_over`, only counts whether there is an
+    /// answer.
     async fn send_queries(&mut self, is_over: bool) {
         for stats in &mut self.queries {
             let answer = self.client.resolve(&stats.query).await;

@@ -95,8 +95,9 @@ impl ScheduledDrillArgs {
         parse_period(self.since.as_deref().unwrap_or(default_since), None, unix_now())
     }
 
-    /// Sends test alerts and writes the drill report, if requested, and returns the exit status. Both steps
-    /// also run after a drill that failed or could not start, because scheduled drills are unattended.
+    /// Finishes a failover drill: sends test alerts and writes the drill report, if requested, and returns
+    /// the exit status. Both steps also run after a drill that failed or could not start, because scheduled
+    /// drills are unattended.
     pub(crate) fn finish(
         &self,
         server: &ControlClient,
@@ -230,7 +231,8 @@ fn collect_report_data(
     }
 }
 
-/// Returns `report` with the results of the drill and the alert tests prepended.
+/// Returns the incident `report` with the results of the failover drill (`outcome`) and of the test alerts
+/// prepended.
 fn prepend_drill_results(
     report: ReportDocument,
     outcome: &DrillRunOutcome,

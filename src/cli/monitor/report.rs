@@ -257,7 +257,8 @@ impl HistoryCollection {
         Ok(())
     }
 
-    /// Returns whether the history of `server` has been collected.
+    /// Returns whether the history log (the recorded events that an incident report is built from) of the
+    /// nameserver named `server` has been collected.
     fn has_server(&self, server: &str) -> bool {
         self.logs.iter().any(|log| log.name == server)
     }
@@ -271,7 +272,8 @@ fn mark_running(log: &mut ServerLog) {
         .push(HistoryEntry { ms: duration_to_millis(unix_now()).max(last), event: HistoryEvent::Alive });
 }
 
-/// Fetches the history of the fleet member `server` through the local server's control socket.
+/// Fetches the history log (the recorded events that an incident report is built from) of the peer nameserver
+/// `server` for `period`, through the local server's control socket.
 async fn fetch_peer_history(socket: &Path, server: &str, period: ReportPeriod) -> Result<ServerLog, String> {
     let [since, until] =
         [period.since_ms, period.until_ms].map(|ms| format_rfc3339(Duration::from_millis(ms)));

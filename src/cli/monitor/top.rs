@@ -189,8 +189,8 @@ fn render_frame(first: &StatusSample, last: &StatusSample, use_color: bool) -> V
     out
 }
 
-/// Formats a cluster's load as a percentage of its capacity. A `~` marks an assumed load, when no node
-/// reports one.
+/// Formats a cluster's load as a percentage of its capacity, or as an empty string without `load`. A `~`
+/// marks an assumed load, when no node reports one.
 fn format_utilization(load: Option<&ClusterLoadStatus>) -> String {
     match load {
         None => String::new(),

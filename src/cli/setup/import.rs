@@ -97,6 +97,8 @@ fn parse_zone_name(text: &str) -> Result<Name, String> {
 }
 
 impl From<ImportSourceArg> for ImportFormat {
+    /// Converts the command-line choice of which nameserver or DNS tool to import from into the importer's
+    /// matching format.
     fn from(source: ImportSourceArg) -> ImportFormat {
         match source {
             ImportSourceArg::Gdnsd => ImportFormat::Gdnsd,

@@ -213,7 +213,8 @@ impl InitArgs {
         Ok(report)
     }
 
-    /// Formats instructions for trying the configuration and delegating the zone.
+    /// Formats the instructions that `steerdns init` prints for trying the generated `starter` configuration
+    /// and delegating its zone.
     fn format_next_steps(&self, starter: &InitConfig) -> String {
         let serve = match self.into.join("steerdns.toml").to_string_lossy() {
             _ if starter.state == PACKAGED_STATE_DIR => "sudo systemctl restart steerdns".into(),

@@ -44,7 +44,8 @@ pub(crate) fn prompt_for_missing(starter: &mut InitConfig, input: &mut impl BufR
     Ok(())
 }
 
-/// Prompts for one more cluster. Returns `None` when the operator is done.
+/// Asks the user of `steerdns init` for the name, location and nodes of one more cluster, in addition to the
+/// `existing` ones. Returns `None` when the user enters an empty name to finish.
 fn prompt_for_cluster(
     existing: &[InitCluster],
     input: &mut impl BufRead,

@@ -135,7 +135,8 @@ fn load_config(config: &ConfigArgs) -> Result<(ServerConfig, Plan), String> {
 }
 
 impl KeyZoneArgs {
-    /// Returns the zone given on the command line, or all signed zones. Fails if none of them is signed.
+    /// Returns the DNSSEC-signed zones that a key command applies to: the one given on the command line, or
+    /// else all of them. Fails if there is none.
     fn signed_zones(&self) -> Result<Vec<ManagedZone>, String> {
         let (server, plan) = load_config(&self.config)?;
         let server = Arc::new(server);
@@ -168,7 +169,8 @@ impl KeyZoneArgs {
         }
     }
 
-    /// Returns the zone given on the command line, or the only signed zone.
+    /// Returns the one DNSSEC-signed zone that a key command applies to: the one given on the command line,
+    /// or the only signed zone. Fails if there is none, or if there are several.
     fn single_zone(&self) -> Result<ManagedZone, String> {
         let mut zones = self.signed_zones()?;
         match zones.len() {
@@ -182,12 +184,12 @@ impl KeyZoneArgs {
 }
 
 impl ManagedZone {
-    /// Reads the zone's keys from the state directory. Fails if there are none.
+    /// Reads the zone's DNSSEC keys from the server's state directory. Fails if there are none.
     fn load_keys(&self) -> Result<Vec<ZoneKey>, String> {
         self.load_keys_from(&self.server.state)
     }
 
-    /// Reads the zone's keys from `state_dir`. Fails if it has none.
+    /// Reads the zone's DNSSEC keys from `state_dir`. Fails if it has none.
     fn load_keys_from(&self, state_dir: &Path) -> Result<Vec<ZoneKey>, String> {
         let keys = read_zone_keys(state_dir, &self.origin)?;
         match keys.is_empty() {
@@ -280,7 +282,7 @@ fn format_parent_records(zone: &ManagedZone) -> Result<String, String> {
     Ok(text)
 }
 
-/// Generates a zone's first keys, and returns the text to print, including the DS record.
+/// Generates a zone's first DNSSEC keys, and returns the text to print, including the DS record.
 fn generate_keys(zone: &ManagedZone) -> Result<String, String> {
     let state_dir = enter_state_dir_as_owner(&zone.server)?;
     if !read_zone_keys(&state_dir, &zone.origin)?.is_empty() {

@@ -32,7 +32,8 @@ pub(crate) struct ControlClient {
 }
 
 impl ControlClient {
-    /// Creates a client for the server of the steerdns.toml at `config`, or of the default one.
+    /// Creates a control socket client for the running server whose steerdns.toml is at `config`, or at the
+    /// default location if it is `None`. Does not connect yet.
     pub(crate) fn new(config: Option<PathBuf>) -> ControlClient {
         ControlClient { explicit_path: config, config: OnceCell::new() }
     }
@@ -83,7 +84,8 @@ impl ControlClient {
         self.send_request("GET", path, String::new())
     }
 
-    /// Sends a request with a body, and returns the reply.
+    /// Sends an HTTP request with `body` to the running server's control socket, blocks until it replies, and
+    /// returns the reply body.
     pub(crate) fn send_request(
         &self,
         method: &str,
@@ -176,6 +178,7 @@ impl ControlError {
 }
 
 impl fmt::Display for ControlError {
+    /// Writes the message that says why the control socket request failed.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (ControlError::Unreachable(message)
         | ControlError::PermissionDenied(message)
@@ -185,6 +188,7 @@ impl fmt::Display for ControlError {
 }
 
 impl From<ControlError> for String {
+    /// Converts a failed control socket request's error into its message.
     fn from(error: ControlError) -> String {
         error.to_string()
     }
