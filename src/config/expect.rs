@@ -48,7 +48,8 @@ pub fn parse_expectations(
     .0
 }
 
-/// Parses the `expect` list of `zones/<origin>.expect.toml`, skipping entries that cannot be parsed.
+/// Parses the `expect` list of `zones/<origin>.expect.toml`, whose entries assert which clusters or addresses
+/// given clients must get in DNS answers. Skips entries that cannot be parsed.
 fn parse_root_table(
     mut table: TableReader<'_>,
     origin: &Name,
@@ -172,8 +173,9 @@ fn parse_selectors(
     elements.iter().filter_map(selector).collect()
 }
 
-/// Reports an error for each selector in an expectation's `gets` list (the clusters that the answer may come
-/// from) that names individual nodes. No client is guaranteed to get a particular node of a cluster.
+/// Reports an error for each of `selectors` that names individual nodes. They are the `gets` list of an
+/// `[[expect]]` assertion, which says which clusters a DNS answer may come from, and no client is guaranteed
+/// to get a particular node of a cluster.
 fn reject_node_selectors(selectors: &[SpannedValue<NodeSelector>], diagnostics: &mut Vec<Diagnostic>) {
     diagnostics.extend(
         selectors

@@ -86,12 +86,13 @@ pub(crate) fn parse_coordinates(text: &str) -> Option<(f64, f64)> {
     lat.trim().parse().ok().zip(lon.trim().parse().ok())
 }
 
-/// Formats a point as a TOML value for `place`.
+/// Formats a point as `[latitude, longitude]`, the TOML value of a cluster's `place` (location) key.
 pub fn format_point(point: GeoPoint) -> String {
     format!("[{}, {}]", point.lat(), point.lon())
 }
 
-/// Formats a city as a TOML value for `place`. Adds the country if the name is ambiguous.
+/// Formats a city as a quoted TOML string for a cluster's `place` (location) key. Adds the country if the
+/// name is ambiguous.
 pub(crate) fn format_city(city: &DataCenterCity) -> String {
     match cities::find_by_name(city.name).len() {
         1 => format!("\"{}\"", city.name),

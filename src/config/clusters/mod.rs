@@ -107,8 +107,8 @@ pub(crate) fn missing_clusters_config() -> ClustersConfig {
     ClustersConfig { exists: false, ..parse_clusters_config(&empty, &mut Vec::new()) }
 }
 
-/// Parses the top level of clusters.toml. Reports names that differ only in case, and too many checks,
-/// clusters or vantage points.
+/// Parses the top level of clusters.toml. Reports names that differ only in case, and too many health checks,
+/// clusters or vantage points (the regions that nodes are probed from).
 fn parse_root_table(mut table: TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> ClustersConfig {
     let checks = table.take_named_entries("check", diagnostics, parse_check);
     let clusters = table.take_named_entries("cluster", diagnostics, parse_cluster);
@@ -128,7 +128,9 @@ fn parse_root_table(mut table: TableReader<'_>, diagnostics: &mut Vec<Diagnostic
     ClustersConfig { checks, clusters, policies, balance, vantages, exists: true, parse_status }
 }
 
-/// Parses one `[cluster.…]` entry.
+/// Parses one `[cluster.…]` table of clusters.toml: a group of servers at one location, or an external host
+/// name. If `value` is not a table, returns a stand-in with its name, so that references to it cause no
+/// further errors.
 fn parse_cluster(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<RawCluster> {
     let key = value.parse_key_as_label("cluster", diagnostics);
     match value.parse_named_table("cluster", diagnostics) {
@@ -242,8 +244,8 @@ fn parse_cluster_table(
     })
 }
 
-/// Reports each address family in which the cluster can never be up: some nodes have such an address, but
-/// fewer than `min_nodes`.
+/// Reports each address family in which the cluster named `key` can never be up: some of its `nodes` have
+/// such an address, but fewer than `min_nodes`, the number that must be healthy.
 fn validate_min_nodes(
     min_nodes: &SpannedValue<u16>,
     key: &str,

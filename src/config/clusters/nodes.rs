@@ -22,7 +22,8 @@ pub struct RawNode {
     pub probe_checks: Vec<SpannedValue<Arc<str>>>,
 }
 
-/// Parses one entry of a cluster's `node` table. Returns the node's key and the node.
+/// Parses one entry of a cluster's `node` table: a server, given as a list of its addresses or as a table
+/// with further settings such as its weight. Returns the node's name and the node.
 pub(super) fn parse_node(
     value: &ConfigValue<'_>,
     diagnostics: &mut Vec<Diagnostic>,
@@ -155,8 +156,9 @@ fn apply_probe_addresses(
     entries.iter().map(|entry| parse_entry(entry, diagnostics)).collect()
 }
 
-/// Parses one probe endpoint per node address, in order. Reports an error unless there are `address_count` of
-/// them.
+/// Parses `elements`, the items of the list `value`, into the IP address and optional port to health-check in
+/// place of each of a node's addresses, in order. An invalid item yields `None`. Reports an error unless
+/// there are `address_count` of them.
 fn parse_probe_endpoints(
     value: &ConfigValue<'_>,
     elements: &[ConfigValue<'_>],
@@ -176,7 +178,8 @@ fn parse_probe_endpoints(
     elements.iter().map(|element| parse_probe_endpoint(element, diagnostics)).collect()
 }
 
-/// Parses an IP address with an optional port.
+/// Parses the IP address, with an optional port, that health checks connect to instead of a node's served
+/// address. Reports an error and returns `None` if it is invalid.
 fn parse_probe_endpoint(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<ProbeEndpoint> {
     let text = value.parse_string(diagnostics)?;
     let target = match (text.parse::<IpAddr>(), text.parse::<SocketAddr>()) {

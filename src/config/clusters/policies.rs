@@ -39,7 +39,8 @@ pub struct RawPolicy {
 }
 
 impl RawPolicy {
-    /// Creates a policy that gives each client the nearest of `clusters`.
+    /// Creates a steering policy named `key` that has no rules, and sends each client to the nearest of
+    /// `clusters`.
     pub(crate) fn by_distance(
         key: SpannedValue<Arc<str>>,
         clusters: SpannedValue<Vec<SpannedValue<Arc<str>>>>,
@@ -91,8 +92,8 @@ pub enum RawClusterOrder {
 }
 
 impl RawClusterOrder {
-    /// Returns the cluster names that a steering rule either prefers or restricts its clients to. Returns
-    /// none if the rule's list was invalid.
+    /// Returns the cluster names that a steering rule either prefers (`prefer`) or restricts its clients to
+    /// (`only`). Returns an empty slice if the rule's list was invalid.
     pub(crate) fn clusters(&self) -> &[SpannedValue<Arc<str>>] {
         match self {
             RawClusterOrder::Prefer(clusters) => clusters,
@@ -102,7 +103,8 @@ impl RawClusterOrder {
     }
 }
 
-/// Parses one `[policy.…]` entry.
+/// Parses one `[policy.…]` table of clusters.toml: a steering policy, which decides which clients get which
+/// clusters. Reports an error and returns `None` if `value` is not a table.
 pub(crate) fn parse_policy(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<RawPolicy> {
     let key = value.parse_key_as_label("policy", diagnostics);
     let mut table = value.parse_named_table("policy", diagnostics)?;
@@ -148,7 +150,8 @@ fn parse_quality_weight(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnosti
     Some(QualityWeight { weight, tolerate_ms })
 }
 
-/// Warns if a rule follows a catch-all rule.
+/// Warns if a steering policy's rule follows one that matches all clients. The first matching rule applies,
+/// so the later one is never used.
 fn warn_unreachable_rules(rules: &[RawRule], diagnostics: &mut Vec<Diagnostic>) {
     let Some(catch_all_index) = rules.iter().position(|rule| rule.is_catch_all) else { return };
     if let Some(next) = rules.get(catch_all_index + 1) {
@@ -184,8 +187,8 @@ fn parse_spread(policy: &mut TableReader<'_>, diagnostics: &mut Vec<Diagnostic>)
     spread
 }
 
-/// Parses one policy rule: the clients it matches, its cluster order and its traffic shares. Returns `None`
-/// only if `value` is not a table.
+/// Parses one rule of a steering policy: the clients it matches, the clusters they get in order of
+/// preference, and any percentage split of their traffic. Returns `None` only if `value` is not a table.
 fn parse_rule(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<RawRule> {
     let mut table = value.parse_table("a rule", diagnostics)?;
     let span = table.span().clone();
@@ -274,7 +277,8 @@ pub(crate) fn parse_client_match(
     table: &mut TableReader<'_>,
     diagnostics: &mut Vec<Diagnostic>,
 ) -> (ClientMatch, Vec<SpannedValue<Prefix>>) {
-    /// Parses each element of the optional list `key` with `read`, skipping invalid ones.
+    /// Consumes the optional TOML list `key` from `table`, and parses each element with `read`, skipping
+    /// invalid ones. Returns an empty list if the key is absent.
     fn parse_list<'d, T>(
         table: &mut TableReader<'d>,
         key: &'static str,

@@ -61,7 +61,8 @@ pub enum SelectorError {
 }
 
 impl SelectorError {
-    /// Returns the error message, without a hint.
+    /// Returns the message that says that the node selector matches no node, or which nodes make it
+    /// ambiguous, without a hint.
     pub(crate) fn message(&self) -> String {
         match self {
             SelectorError::NoMatch { selector, .. } => format!("no node matches `{selector}`"),
@@ -82,7 +83,8 @@ impl SelectorError {
         }
     }
 
-    /// Returns a suggested fix, worded as a diagnostic hint.
+    /// Returns a suggested fix for a node selector that is ambiguous or matches nothing, such as "did you
+    /// mean …?". Returns `None` if nothing matches and no name is similar.
     pub(crate) fn hint(&self) -> Option<String> {
         match self {
             SelectorError::NoMatch { suggestion, .. } => {
@@ -99,6 +101,7 @@ impl SelectorError {
 }
 
 impl fmt::Display for SelectorError {
+    /// Writes why the node selector is ambiguous or matches no node, followed by a suggested fix, if any.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let message = self.message();
         match (self, self.hint()) {

@@ -64,11 +64,10 @@ pub fn has_errors(diagnostics: &[Diagnostic]) -> bool {
     diagnostics.iter().any(|diagnostic| diagnostic.severity == Severity::Error)
 }
 
-/// Downgrades the errors of a cluster with loopback or link-local addresses to warnings that announce a
-/// future error.
+/// Turns each error in `diagnostics` into a warning that it will become an error once the nodes have public
+/// addresses. Used for clusters with loopback or link-local addresses.
 ///
-/// Release 0.1 did not validate such clusters, so deployed configurations may contain these errors. The
-/// configuration is rejected once clients can reach the addresses.
+/// Release 0.1 did not validate such clusters, so deployed configurations may contain these errors.
 pub(crate) fn downgrade_errors(diagnostics: &mut [Diagnostic]) {
     for diagnostic in diagnostics.iter_mut().filter(|diagnostic| diagnostic.severity == Severity::Error) {
         diagnostic.severity = Severity::Warning;
@@ -119,7 +118,8 @@ impl Diagnostic {
         Diagnostic { related: Some((span, label.into())), ..self }
     }
 
-    /// Points all spans at `source`, which must be another copy of the same file's text.
+    /// Makes the diagnostic's locations refer to `source`, which must be another copy of the same file's
+    /// text. The byte ranges stay the same.
     pub fn with_source(mut self, source: &Arc<SourceFile>) -> Diagnostic {
         let spans = self.span.iter_mut().chain(self.related.as_mut().map(|(span, _)| span));
         spans.for_each(|span| span.source = Arc::clone(source));

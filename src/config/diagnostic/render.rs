@@ -116,7 +116,8 @@ impl<'i> SpanLocator<'i> {
         self.lines.entry(Arc::as_ptr(source)).or_insert_with(|| LineIndex::new(&source.text))
     }
 
-    /// Returns the spans of the secrets in `source`, scanning the file on first use.
+    /// Returns the positions of the secrets in the file `source`, which diagnostics must mask when they quote
+    /// it. Scans the file on first use.
     fn secret_spans(&mut self, source: &Arc<SourceFile>) -> &SecretSpans {
         self.secrets.entry(Arc::as_ptr(source)).or_insert_with(|| SecretSpans::scan(source))
     }
@@ -241,7 +242,8 @@ fn render_full<'i>(
     out.push_str("\n\n");
 }
 
-/// Adds the source line of `span` to `group`, with the span highlighted and secrets masked.
+/// Adds the source line of `span` to `group`, a diagnostic being rendered in rustc style, with the span
+/// highlighted and labeled, and secrets masked.
 fn add_snippet<'i>(
     group: Group<'i>,
     span: &'i SourceSpan,

@@ -208,7 +208,8 @@ fn trailing_key(text: &str) -> &str {
     &text[text.trim_end_matches(|c: char| c.is_ascii_alphanumeric() || "-_".contains(c)).len()..]
 }
 
-/// Converts a parser error into a diagnostic, with a hint for common errors such as missing quotes.
+/// Converts a TOML parser `error` in `source` into a diagnostic, with a hint for common errors such as
+/// missing quotes. `root` is the partially parsed document, used to find a duplicate key's first definition.
 fn diagnose_syntax_error(
     source: &Arc<SourceFile>,
     lines: &LineIndex<'_>,

@@ -68,8 +68,9 @@ impl<'d> TableReader<'d> {
         self.is_empty
     }
 
-    /// Returns the schema of the key `name`, among the keys that this table's `kind` (such as the type of a
-    /// health check) allows. Panics if the schema has no such key.
+    /// Returns the definition (type, default and so on) of the TOML key `name` in the configuration schema,
+    /// among the keys that this table's `kind` (such as the type of a health check) allows. Panics if the
+    /// schema has no such key.
     fn key_schema(&self, name: &str) -> &'static KeySchema {
         let mut allowed_keys = self.schema.keys_for_kind(self.kind);
         allowed_keys
@@ -196,8 +197,9 @@ impl<'d> TableReader<'d> {
             .unwrap_or_else(|| self.default_value(name, |default| Some(lookup_variant(default, variants))))
     }
 
-    /// Takes the required `kind` key and maps it through `variants`. The kind determines which other keys are
-    /// allowed.
+    /// Consumes the table's required `kind` key, such as a health check's type, and returns the matching
+    /// entry of `variants`. The kind determines which other keys are allowed. Reports an error and returns
+    /// `None` if it is missing or invalid.
     pub(crate) fn take_kind<T: Copy>(
         &mut self,
         variants: &[(&'static str, T)],
@@ -229,7 +231,8 @@ impl<'d> TableReader<'d> {
         self.take_titled_table_or_default(name, format!("`[{name}]`"), diagnostics)
     }
 
-    /// Takes a nested table, which diagnostics call `name`. Returns an empty table if it is absent.
+    /// Consumes the nested TOML table `name`, and returns a reader for it, which diagnostics call by that
+    /// name. If it is absent, returns an empty table in which every key has its default.
     pub(crate) fn take_table_or_default(
         &mut self,
         name: &'static str,
@@ -258,7 +261,8 @@ impl<'d> TableReader<'d> {
         })
     }
 
-    /// Parses each `[name.…]` entry with `parse`, in file order, and collects the valid ones.
+    /// Consumes the TOML table `name`, whose keys the user chooses, as in `[cluster.fra]`. Parses each entry
+    /// with `parse`, in file order, and returns the valid ones.
     pub(crate) fn take_named_entries<T>(
         &mut self,
         name: &'static str,
@@ -399,12 +403,14 @@ impl<'d> ConfigValue<'d> {
         self.parse_table(format!("{noun} `{}`", format_value(self.key)), diagnostics)
     }
 
-    /// Returns an empty table in place of this value, in which every key has its default.
+    /// Returns a reader for an empty TOML table, in which every key has its default, to use when this value
+    /// is not a table, for example because it is a shorthand. Diagnostics point to this value.
     pub(crate) fn empty_table(&self) -> TableReader<'d> {
         TableReader::new(self.document, table_schema(self.value_type), None, String::new(), self.span.clone())
     }
 
-    /// Returns the entries of a table with user-defined keys, in file order.
+    /// Returns the entries of a TOML table whose keys the user chooses, such as cluster names, in file order.
+    /// Reports an error and returns an empty list if the value is not a table.
     pub(crate) fn parse_entries(&self, diagnostics: &mut Vec<Diagnostic>) -> Vec<ConfigValue<'d>> {
         let element = self.select_type(|value_type| match value_type {
             ValueType::Map(_, element) => Some(*element),

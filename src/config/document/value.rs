@@ -107,7 +107,8 @@ impl<'d> ConfigValue<'d> {
         )
     }
 
-    /// Attaches this value's span to `value`.
+    /// Wraps `value`, typically parsed from this TOML value, with this TOML value's location in the file, for
+    /// later diagnostics.
     pub(crate) fn with_span<T>(&self, value: T) -> SpannedValue<T> {
         SpannedValue { value, span: self.span.clone() }
     }
@@ -381,7 +382,8 @@ impl<'d> ConfigValue<'d> {
     }
 }
 
-/// Returns the variant for `keyword`. Panics if `variants` lacks it.
+/// Returns the value that `variants` pairs with `keyword`, a configuration keyword that the schema allows.
+/// Panics if `variants` lacks it.
 pub(super) fn lookup_variant<T: Copy>(keyword: &str, variants: &[(&'static str, T)]) -> T {
     variants.iter().find(|(known, _)| *known == keyword).expect(SCHEMA_MISMATCH).1
 }

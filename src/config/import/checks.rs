@@ -169,8 +169,8 @@ impl OutputChecks {
         OutputCheck { key, comment, body: OutputCheckBody::Probe(check.into()) }
     }
 
-    /// Returns the `[check.…]` names of the individual health checks for the addresses in `site`, as opposed
-    /// to the check that combines them.
+    /// Returns the names of the individual generated `[check.…]` health checks for `site`, an imported
+    /// address group, as opposed to the check that combines them.
     fn member_keys(&self, site: &ImportedSite) -> Vec<String> {
         let default = [&self.default_check];
         let checks: Vec<&HealthCheck> = site.probes.iter().map(|probe| &probe.check).collect();
@@ -180,8 +180,8 @@ impl OutputChecks {
         output.map(|(_, output)| output.key.clone()).collect()
     }
 
-    /// Returns the `[check.…]` name of the health check for the addresses in `site`. If it has several, this
-    /// is the check that requires all of them to pass.
+    /// Returns the name of the generated `[check.…]` health check for `site`, an imported address group. If
+    /// it has several, this is the check that requires all of them to pass.
     pub(super) fn key_for_site(&self, site: &ImportedSite) -> String {
         let mut keys = self.member_keys(site);
         let combined = self

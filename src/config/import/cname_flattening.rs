@@ -52,7 +52,8 @@ pub(super) fn flatten_targets(zones: &mut [ImportedZone], diagnostics: &mut Vec<
     }
 }
 
-/// Returns whether any node of `site` has a host name instead of addresses.
+/// Returns whether any node of `site`, an imported address group, points to a host name (a CNAME target)
+/// instead of having addresses.
 fn has_hostname_node(site: &ImportedSite) -> bool {
     site.target().is_some()
 }
@@ -76,7 +77,9 @@ struct FlatteningIndex {
 }
 
 impl FlatteningIndex {
-    /// Indexes the addresses, CNAME targets, services and delegations of all `zones` by owner name.
+    /// Builds the lookup table for replacing host names with their addresses (CNAME flattening). Indexes the
+    /// addresses, CNAME targets, services (names whose answers depend on the client) and delegations of all
+    /// imported `zones` by owner name.
     fn from_zones(zones: &[ImportedZone]) -> FlatteningIndex {
         let mut names: BTreeMap<Name, NameRecords> = BTreeMap::new();
         let origins: BTreeSet<Name> = zones.iter().map(|zone| zone.origin.clone()).collect();

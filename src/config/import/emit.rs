@@ -241,7 +241,8 @@ fn render_override(node: &ImportedNode) -> Option<String> {
     Some(format!("{{ verdict = {}, why = {} }}", render_string(verdict), render_string(reason)))
 }
 
-/// Renders a `[policy.…]` table and its rules as TOML. The policy's cluster indices refer to `all_clusters`.
+/// Renders an imported steering policy, which assigns clients to clusters, as a `[policy.…]` TOML table with
+/// its rules. The policy's cluster indices refer to `all_clusters`.
 fn render_policy(policy: &OutputPolicy, all_clusters: &[OutputCluster]) -> String {
     let display_name = |index: usize| match &all_clusters[index].region {
         Some(region) if policy.is_shared => render_string(region),

@@ -25,8 +25,8 @@ fn has_external_target(service: &ImportedService) -> bool {
     service.sites.iter().any(|site| site.target().is_some())
 }
 
-/// Returns the default cluster name for an external target: its second-level label, such as `cloudfront` for
-/// `d111111abcdef8.cloudfront.net`.
+/// Returns the default name for a cluster that points to the external host `name`, such as a CDN's: its
+/// second-level label, such as `cloudfront` for `d111111abcdef8.cloudfront.net`.
 pub(super) fn provider_name(name: &Name) -> String {
     let label = name.labels().nth(name.label_count().saturating_sub(2));
     label.map(|label| String::from_utf8_lossy(label).into_owned()).unwrap_or_default()

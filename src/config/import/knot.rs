@@ -278,8 +278,9 @@ fn add_geoip_services(
     }
 }
 
-/// Moves the static address and CNAME records of the service's name from `zone` into `service`. They serve
-/// clients that match no Knot mod-geoip entry, or whose entry lacks an address family.
+/// Moves the static address and CNAME records at the name of `service`, which is imported from Knot's
+/// mod-geoip, from `zone` into `service`. They are the fallback for clients that match no mod-geoip entry, or
+/// whose entry lacks an address family.
 fn add_zone_fallback(service: &mut ImportedService, zone: &mut ImportedZone) {
     let mut static_nodes = zonefile::take_address_records(zone, &service.owner, CommentReason::Steered);
     // A CNAME applies to all record types.
@@ -320,8 +321,8 @@ fn add_zone_fallback(service: &mut ImportedService, zone: &mut ImportedZone) {
     service.sites.push(site);
 }
 
-/// Returns the addresses or the CNAME target of one mod-geoip entry as nodes. Skips other record types with a
-/// warning.
+/// Returns the addresses or the CNAME target in `answer`, one entry for the name `owner` in a Knot mod-geoip
+/// file, as nodes (servers to send clients to). Skips other record types with a warning.
 fn parse_answer_nodes(
     answer: &SourceValue,
     owner: &Name,

@@ -30,7 +30,9 @@ pub(super) struct ImportFileLoader<'a> {
 }
 
 impl<'a> ImportFileLoader<'a> {
-    /// Creates a loader that reads from `fs`. `root` is the directory that represents `/` on the old machine.
+    /// Creates a loader that reads the configuration files of the nameserver being imported from `fs`. `root`
+    /// is the local directory that represents `/` on that nameserver's machine, if the files were copied from
+    /// there.
     pub(super) fn new(fs: FileSystem<'a>, root: Option<PathBuf>) -> ImportFileLoader<'a> {
         ImportFileLoader {
             fs,
@@ -72,12 +74,14 @@ impl<'a> ImportFileLoader<'a> {
         })
     }
 
-    /// Returns the local path of the file that the configuration calls `path`.
+    /// Returns where to find the file that the imported configuration calls `path`. This differs from `path`
+    /// if the files were copied from the old nameserver's machine.
     pub(super) fn resolve_file(&self, path: &Path) -> PathBuf {
         self.relocator.borrow().resolve_path(path, |path| self.exists_locally(path))
     }
 
-    /// Returns the local path of the directory that the configuration calls `path`.
+    /// Returns where to find the directory that the imported configuration calls `path`. This differs from
+    /// `path` if the files were copied from the old nameserver's machine.
     fn resolve_directory(&self, path: &Path) -> PathBuf {
         self.relocator.borrow().resolve_directory(path, |path| self.list_directory(path).is_some())
     }
@@ -124,7 +128,8 @@ impl<'a> ImportFileLoader<'a> {
         names.iter().filter(|name| !name.starts_with('.')).cloned().collect()
     }
 
-    /// Returns whether the file that the configuration calls `path` exists.
+    /// Returns whether the file that the imported configuration calls `path` exists, after mapping the path
+    /// from the old nameserver's machine to a local copy.
     pub(super) fn exists(&self, path: &Path) -> bool {
         self.exists_locally(&self.resolve_file(path))
     }

@@ -148,8 +148,9 @@ pub(super) fn lower_model(
 }
 
 impl OutputConfig {
-    /// Adds the clusters and the steering policy of an imported `service`, reusing equal ones. Returns the
-    /// service's entry for its zone's TOML file.
+    /// Adds the clusters and the steering policy of an imported `service` (a name whose answer depends on the
+    /// client) to the generated configuration, reusing equal ones. Returns the service's entry for its zone's
+    /// TOML file.
     fn add_service(
         &mut self,
         service: &ImportedService,

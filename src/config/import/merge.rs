@@ -27,8 +27,8 @@ impl SiteRouting {
     }
 
     /// Combines `routings` into one that sends every client to the nearest of their sites (address groups).
-    /// Each must treat all clients alike. Their fallback sites are used only when the primary sites of all of
-    /// them are down.
+    /// Each must have a single rule for all clients. Their fallback sites are used only when the primary
+    /// sites of all of them are down.
     pub(super) fn from_nearest(routings: Vec<SiteRouting>) -> SiteRouting {
         let (mut merged, mut groups) = (SiteRouting::default(), Vec::<Vec<usize>>::new());
         for routing in routings {

@@ -152,17 +152,19 @@ impl ImportedZone {
 }
 
 impl ImportedSite {
-    /// Returns the number of `family` addresses across the site's nodes.
+    /// Returns the number of IPv4 or IPv6 (`family`) addresses across the nodes of this imported address
+    /// group.
     pub(super) fn address_count(&self, family: IpFamily) -> usize {
         self.nodes.iter().map(|node| node.address_count(family)).sum()
     }
 
-    /// Returns whether any node has an address of `family`.
+    /// Returns whether any node of this imported address group has an address of `family` (IPv4 or IPv6).
     pub(super) fn has_family(&self, family: IpFamily) -> bool {
         self.address_count(family) > 0
     }
 
-    /// Returns the first host name that a node of this site (address group) has instead of addresses, if any.
+    /// Returns the first host name (a CNAME target, such as a CDN's) that a node of this imported address
+    /// group points to instead of having addresses, if any.
     pub(super) fn target(&self) -> Option<&Name> {
         self.nodes.iter().find_map(ImportedNode::target)
     }
@@ -185,7 +187,8 @@ impl ImportedNode {
         self.addresses.iter().filter(|address| IpFamily::from_address(**address) == family).count()
     }
 
-    /// Creates a node that points to the host name `target`, which the source defines at `span`.
+    /// Creates a node that points to the host name `target` (a CNAME target) instead of having addresses.
+    /// `span` is where the imported configuration gives that name.
     pub(super) fn from_hostname(name: impl Into<String>, target: Name, span: SourceSpan) -> ImportedNode {
         let target = Some(HostnameTarget { name: target, span, probes: None });
         ImportedNode { name: name.into(), addresses: Vec::new(), weight: 1, override_state: None, target }

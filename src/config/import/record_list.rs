@@ -100,8 +100,9 @@ impl ImportedZoneBuilder {
         self.services
     }
 
-    /// Builds the zone. Adds a placeholder SOA and, with a warning, a nameserver if the source leaves them to
-    /// its provider.
+    /// Finishes the imported zone by parsing the collected records. If the source leaves the SOA or NS
+    /// records to its DNS provider, adds a placeholder SOA and, with a warning, a placeholder nameserver.
+    /// Returns `None` if the zone has no valid SOA.
     pub(super) fn build(mut self, diagnostics: &mut Vec<Diagnostic>) -> Option<ImportedZone> {
         let (origin, span) = (self.origin.clone(), self.span.clone());
         let subdomain = |label: &[u8]| origin.prepend_label(label).unwrap_or_else(|| origin.clone());

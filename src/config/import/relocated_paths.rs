@@ -34,7 +34,9 @@ pub(super) struct PathRelocator {
 }
 
 impl PathRelocator {
-    /// Creates a relocator. `root` is the directory that represents `/` on the old machine (`--root`).
+    /// Creates a helper that maps the paths in an imported configuration, which may have been copied from
+    /// another machine, to local files. `root` is the local directory that represents `/` on that machine
+    /// (`--root`).
     pub(super) fn new(root: Option<PathBuf>) -> PathRelocator {
         PathRelocator { root, ..PathRelocator::default() }
     }
@@ -120,8 +122,9 @@ impl PathRelocator {
         }
     }
 
-    /// Marks `directory` as being on this machine, so that paths inside it are no longer redirected to copies
-    /// of another machine's files. A file found there may refer to its siblings.
+    /// Records that `directory` is on this machine, so that the import reads paths inside it as they are,
+    /// instead of looking for copies of another machine's files. This matters because a file found there may
+    /// refer to its siblings.
     pub(super) fn mark_local(&mut self, directory: &Path) {
         self.local_dirs.extend(directory.parent().map(|_| directory.to_owned()));
     }

@@ -60,22 +60,26 @@ impl SourceValue {
         }
     }
 
-    /// Returns the scalars in a list, or the single scalar.
+    /// Returns the text of each scalar in this list, skipping other elements. A value that is itself a scalar
+    /// counts as a one-element list.
     pub(super) fn string_elements(&self) -> Vec<&str> {
         self.elements().iter().filter_map(SourceValue::as_str).collect()
     }
 
-    /// Returns the value of `key` in a table.
+    /// Returns the value under `key` if this imported value is a table (map) that has the key, or else
+    /// `None`.
     pub(super) fn get(&self, key: &str) -> Option<&SourceValue> {
         self.entries().iter().find(|entry| entry.key == key).map(|entry| &entry.value)
     }
 
-    /// Returns the text of the scalar under `key`.
+    /// Returns the text under `key` in this imported table, or `None` if the key is missing or its value is
+    /// not a scalar.
     pub(super) fn get_str(&self, key: &str) -> Option<&str> {
         self.get(key)?.as_str()
     }
 
-    /// Parses the scalar under `key` as a number.
+    /// Parses the value under `key` in this imported table as a number. Returns `None` if it is missing or
+    /// not a valid `T`.
     pub(super) fn get_number<T: std::str::FromStr>(&self, key: &str) -> Option<T> {
         self.get(key)?.parse_number()
     }
@@ -108,7 +112,8 @@ impl SourceValue {
         }
     }
 
-    /// Converts JSON, giving every part the same `span`. Omits keys whose value is `null`.
+    /// Converts JSON into the importer's format-independent value tree, using `span` as the source location
+    /// of every part. Omits keys whose value is `null`.
     pub(super) fn from_json(json: &Json, span: &SourceSpan) -> SourceValue {
         let entry = |(key, value): (&String, &Json)| SourceEntry {
             key: key.clone(),
@@ -152,7 +157,8 @@ impl SourceValue {
         Diagnostic::warning(self.span.clone(), message).with_hint(hint)
     }
 
-    /// Describes the value for a message: its text in backticks, or its kind.
+    /// Describes this value from an imported file for a diagnostic: a scalar as its text in backticks, and
+    /// anything else as `a list`, `a table` or `an empty value`.
     pub(super) fn describe(&self) -> String {
         match &self.content {
             SourceContent::Null => "an empty value".into(),

@@ -112,7 +112,8 @@ impl VscfParser<'_> {
         }
     }
 
-    /// Parses one `key => value` or `key = value` entry of a hash at nesting level `depth`.
+    /// Parses one `key => value` or `key = value` entry of a hash (table) in a gdnsd configuration file.
+    /// `depth` is the hash's nesting level.
     fn parse_entry(&mut self, depth: usize) -> Result<SourceEntry, Diagnostic> {
         let key = self.parse_scalar()?;
         self.skip_whitespace();
@@ -137,8 +138,8 @@ impl VscfParser<'_> {
         }
     }
 
-    /// Parses a hash, an array, a scalar or an include of exactly one file. Fails if `depth` exceeds the
-    /// nesting limit.
+    /// Parses one value in a gdnsd configuration file: a hash (table), an array, a scalar, or an `$include`
+    /// of exactly one file. Fails if `depth` exceeds the nesting limit.
     fn parse_value(&mut self, depth: usize) -> Result<SourceValue, Diagnostic> {
         self.skip_whitespace();
         let start = self.span_at_cursor(1);
@@ -188,7 +189,8 @@ impl VscfParser<'_> {
         Ok(SourceValue { span: start, content })
     }
 
-    /// Parses a quoted or unquoted scalar, and returns it with its span.
+    /// Parses a quoted or unquoted string in a gdnsd configuration file, decoding escapes, and returns it
+    /// with its source location.
     fn parse_scalar(&mut self) -> Result<(String, SourceSpan), Diagnostic> {
         let start = self.pos;
         let bytes = self.source.text.as_bytes();
@@ -227,8 +229,9 @@ impl VscfParser<'_> {
         Ok((String::from_utf8_lossy(&text).into_owned(), span))
     }
 
-    /// Parses `$include{…}` and returns the contents of the files it names. Returns `None` if the input does
-    /// not continue with an include.
+    /// Parses an `$include{…}` directive in a gdnsd configuration file, and returns the parsed contents of
+    /// each file that it matches. Returns `None` if the input does not continue with an include. `depth` is
+    /// the current nesting level.
     fn parse_include(&mut self, depth: usize) -> Result<Option<Vec<SourceValue>>, Diagnostic> {
         const DIRECTIVE: &str = "$include{";
         let start = self.span_at_cursor(DIRECTIVE.len());

@@ -230,7 +230,8 @@ struct YamlSpanMapper<'s> {
 }
 
 impl<'s> YamlSpanMapper<'s> {
-    /// Creates a mapper, recording the byte offset of each character unless `source` is all ASCII.
+    /// Creates a converter from the YAML parser's character positions in `source` to byte offsets. It records
+    /// the offset of each character unless `source` is all ASCII.
     fn new(source: &'s Arc<SourceFile>) -> YamlSpanMapper<'s> {
         let text = &source.text;
         let char_offsets = if text.is_ascii() {

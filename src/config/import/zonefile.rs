@@ -131,10 +131,9 @@ pub(super) fn replace_entry_with_service(
     }
 }
 
-/// Removes the address and CNAME records of `owner` from `zone`, because a service replaces them, and returns
-/// them as nodes.
-///
-/// `reason` says whether the service uses these addresses or they are skipped.
+/// Removes the A, AAAA and CNAME records of `owner` from an imported `zone`, because a steered name replaces
+/// them, and returns their values as nodes (servers to send clients to). `reason` is noted where their zone
+/// file lines are commented out, and says whether the steered name uses these addresses or they are skipped.
 pub(super) fn take_address_records(
     zone: &mut ImportedZone,
     owner: &Name,

@@ -83,7 +83,8 @@ pub fn parse_cluster_name(name: &str) -> Result<(String, Option<InitLocation>), 
     }
 }
 
-/// Returns the error message for a cluster that has no `--place` and whose name does not identify a city.
+/// Returns the `steerdns init` error message for a cluster whose location is unknown: its name, `key`, does
+/// not identify a city, and no `--place` option gives a location.
 pub fn missing_location_message(key: &str) -> String {
     let suggestion = suggest_city(key).map(|name| format!(" (did you mean `{name}`?)")).unwrap_or_default();
     format!(
@@ -107,7 +108,8 @@ pub fn parse_location(text: &str) -> Result<InitLocation, String> {
     location.map_err(|(message, hint)| format!("{message} ({hint})"))
 }
 
-/// Parses nodes separated by commas or spaces, each as `ADDRESS[+ADDRESS][@PROBE]`.
+/// Parses the list of nodes (servers) given to `steerdns init`, separated by commas or spaces. Each is
+/// `ADDRESS[+ADDRESS][@PROBE]`, where `PROBE` is a separate address for health checks.
 ///
 /// # Errors
 /// The list is empty, or a node is invalid.
@@ -164,7 +166,8 @@ pub(super) fn kind_for_port(port: u16) -> Option<&'static str> {
     WELL_KNOWN_PORTS.into_iter().find(|(known, _)| *known == port).map(|(_, kind)| kind)
 }
 
-/// Parses a service: `NAME[=KIND[:PORT][/PATH]]` or `NAME=PORT[/PATH]`.
+/// Parses a steered DNS name and its health check as given to `steerdns init`: `NAME[=KIND[:PORT][/PATH]]` or
+/// `NAME=PORT[/PATH]`.
 ///
 /// # Errors
 /// The name is not a valid label, or the check's kind, port or path is missing or invalid.

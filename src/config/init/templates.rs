@@ -82,7 +82,8 @@ impl InitConfig {
         text
     }
 
-    /// Renders the `[check.…]` table for `service`.
+    /// Renders the TOML of the `[check.…]` table that `steerdns init` writes to define the health check for
+    /// `service`.
     fn render_check(&self, service: &InitService) -> String {
         let comments = self.comments();
         let inferred = self.infer_probe_protocol().filter(|_| service.has_default_check);
@@ -239,7 +240,8 @@ impl InitConfig {
         (1..).zip(nameservers).map(host).collect()
     }
 
-    /// Returns the fully qualified name of a service, without the trailing dot.
+    /// Returns the fully qualified DNS name of `service` in the zone that `steerdns init` creates, without
+    /// the trailing dot.
     pub fn service_fqdn(&self, service: &InitService) -> String {
         if service.name == "@" { self.zone.clone() } else { format!("{}.{}", service.name, self.zone) }
     }

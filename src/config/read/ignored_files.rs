@@ -208,9 +208,9 @@ impl IgnoredFileScanner<'_> {
         })
     }
 
-    /// Returns whether a zone file that is not loaded because of its file `name` gets a warning instead of a
-    /// note, which would not fail `check --strict`. It does if it is named after a domain, is not a backup
-    /// copy, and has no `.zone` counterpart. These criteria match those of steerdns 0.1.
+    /// Returns whether a file in the zone directory that is ignored because of its `name` deserves a warning,
+    /// which fails `check --strict`, instead of a note. It does if it is named after a domain, is not a
+    /// backup copy, and has no `.zone` counterpart. These criteria match those of steerdns 0.1.
     fn warrants_warning(&self, name: &str) -> bool {
         let stem =
             [".db", ".dns", ".hosts"].iter().find_map(|suffix| name.strip_suffix(suffix)).unwrap_or(name);
@@ -266,7 +266,8 @@ impl IgnoredFileScanner<'_> {
     }
 }
 
-/// Formats the path of a file for a message, so that a long directory cannot truncate the file name.
+/// Formats `directory/name` for a diagnostic. Each part is truncated separately, so that a long directory
+/// cannot hide the file name.
 fn format_path(directory: &SpannedValue<PathBuf>, name: &str) -> String {
     format!(
         "{}/{}",

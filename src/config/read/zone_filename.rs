@@ -36,7 +36,8 @@ pub(crate) struct ZoneGuess {
 }
 
 impl ZoneGuess {
-    /// Guesses the zone from a file's `text`, or else from its `name`.
+    /// Guesses which DNS zone a zone file holds, from the SOA owner or `$ORIGIN` in its `text`, or else from
+    /// its file `name`. Returns `None` if neither gives a plausible zone.
     pub(crate) fn from_file(name: &str, text: &str) -> Option<ZoneGuess> {
         if let Some(apex) = find_apex(text) {
             return Some(ZoneGuess { stem: zone_file_stem(&apex), network: None });
@@ -103,8 +104,8 @@ fn find_apex(text: &str) -> Option<Name> {
     first.filter(|apex| *apex != Name::root())
 }
 
-/// Parses the network in a file name such as `192.0.2`, `192-0-2`, `192.0.2.0`, `192.0.2.0_24`, or the
-/// reversed `2.0.192`.
+/// Guesses the IPv4 network that a reverse zone's file is named after, from a `name` such as `192.0.2`,
+/// `192-0-2`, `192.0.2.0`, `192.0.2.0_24`, or the reversed `2.0.192`.
 fn parse_ipv4_network(name: &str) -> Option<Prefix> {
     let numbers = name.split(['.', '-', '_']).filter(|part| *part != "x").map(|part| part.parse().ok());
     let mut bytes: Vec<u8> = numbers.collect::<Option<_>>()?;
@@ -129,8 +130,8 @@ fn parse_ipv4_network(name: &str) -> Option<Prefix> {
     Some(Prefix::new_masked(IpAddr::from(*bytes.first_chunk::<4>()?), 8 * prefix_bytes as u8))
 }
 
-/// Parses the network in a file name such as `2001.db8.1`, `2001:db8:1::` or `2001-db8-1--48`, or in nibble
-/// form such as `8.b.d.0.1.0.0.2` or `2.0.0.1.0.d.b.8`.
+/// Guesses the IPv6 network that a reverse zone's file is named after, from a `name` such as `2001.db8.1`,
+/// `2001:db8:1::` or `2001-db8-1--48`, or in nibble form such as `8.b.d.0.1.0.0.2` or `2.0.0.1.0.d.b.8`.
 fn parse_ipv6_network(name: &str) -> Option<Prefix> {
     let name = name.replace([':', '-', '_'], ".");
     let (groups, bits) =

@@ -124,7 +124,8 @@ impl ValueType {
         }
     }
 
-    /// Returns an example value in TOML.
+    /// Returns an example of a valid configuration value of this type in TOML syntax, such as `true` for a
+    /// boolean.
     pub(crate) fn example(&self) -> String {
         match self {
             ValueType::Boolean => "true".into(),
@@ -153,7 +154,8 @@ impl ValueType {
         }
     }
 
-    /// Describes the allowed values, for messages and documentation.
+    /// Describes the values that a configuration key of this type accepts, such as `1 to 64`, for error
+    /// messages and documentation.
     pub(crate) fn describe(&self) -> String {
         match self {
             ValueType::Boolean => "`true` or `false`".into(),
@@ -190,7 +192,8 @@ pub(super) fn format_toml_key(name: &str) -> String {
     if is_bare { name.to_owned() } else { format!("{name:?}") }
 }
 
-/// Extracts the keywords from a table of keywords and their variants.
+/// Returns the keywords of `variants`, which pairs each keyword that a configuration setting accepts with its
+/// enum value.
 pub(super) const fn enum_keywords<T: Copy, const N: usize>(
     variants: &[(&'static str, T); N],
 ) -> [&'static str; N] {
@@ -245,7 +248,8 @@ impl KeySchema {
         KeySchema { kinds, ..self }
     }
 
-    /// Sets the example value, in TOML, replacing the one derived from the type.
+    /// Sets the example value (in TOML syntax) that is shown to users for this configuration key, replacing
+    /// the one derived from the key's type.
     pub(super) const fn with_example(self, example: &'static str) -> KeySchema {
         KeySchema { example: Some(example), ..self }
     }
@@ -256,7 +260,7 @@ impl KeySchema {
         self.kinds.is_empty() || kind.is_some_and(|kind| self.kinds.contains(&kind))
     }
 
-    /// Returns an example `key = value` line.
+    /// Returns an example TOML line for this configuration key, in the form `key = value`.
     pub(crate) fn example(&self) -> String {
         let value = self.example.map_or_else(|| self.value_type.example(), str::to_owned);
         format!("{} = {value}", self.name)

@@ -105,7 +105,8 @@ fn parse_hook(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Opt
     Some(RawEvictionHook { name, causes, clusters, services, delay, max_per_minute, delivery })
 }
 
-/// Parses the full name of a service, with or without the final dot.
+/// Parses a configuration string as the fully qualified DNS name of a service, such as
+/// `play.live.example.com`, with or without the final dot. Reports an invalid name and returns `None`.
 fn parse_service_name(
     value: &ConfigValue<'_>,
     diagnostics: &mut Vec<Diagnostic>,

@@ -132,8 +132,8 @@ impl ServerConfig {
         keys.chain(cookies).chain(tokens).chain(&self.check_secrets)
     }
 
-    /// Resolves the relative paths of zones, databases and geofeeds against a Git working copy. Absolute
-    /// paths are unchanged.
+    /// Resolves the relative paths of the zone directory, GeoIP databases and geofeeds against
+    /// `working_copy`, the checkout of the configured Git repository. Absolute paths are unchanged.
     pub(crate) fn set_working_copy(&mut self, working_copy: PathBuf) {
         let databases = self.geoip.databases.iter_mut().chain(&mut self.geoip.geofeeds);
         databases.chain([&mut self.zones]).for_each(|path| path.value = working_copy.join(&path.value));
@@ -355,7 +355,8 @@ fn validate_dedicated_state_dir(
     diagnostics.push(diagnostic.with_hint("use a dedicated directory, such as `state = \"state\"`"));
 }
 
-/// Parses `user` or `user:group`.
+/// Parses the `user` setting, the Unix account that the server runs as, written as `user` or `user:group`.
+/// Reports an empty part and returns `None`.
 fn parse_user(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<SpannedValue<RunAsUser>> {
     let text = value.parse_non_empty_string(diagnostics)?;
     let (user, group) = text.split_once(':').map_or((text, None), |(user, group)| (user, Some(group)));

@@ -62,8 +62,8 @@ pub(crate) struct CsvLine<'t> {
     pub start: usize,
 }
 
-/// Returns the data lines of `text`. Skips empty lines, comments, lines with only separators, and Excel's
-/// `sep=`.
+/// Returns the lines of the CSV `text` that hold data. Skips empty lines, `#` comments, lines with only
+/// separators, and Excel's `sep=` line.
 pub(crate) fn data_lines(text: &str) -> impl Iterator<Item = CsvLine<'_>> {
     let mut next = 0;
     let all = text.split_inclusive('\n').map(move |line| {
@@ -89,7 +89,8 @@ impl<'t> CsvLine<'t> {
         self.start..self.start + self.text.len()
     }
 
-    /// Returns the first separator outside quotes, or a comma if there is none.
+    /// Guesses the CSV field separator from this line: the first separator character outside quotes, or a
+    /// comma if there is none.
     pub(crate) fn detect_separator(&self) -> u8 {
         let mut is_quoted = false;
         let found = self.text.bytes().find(|byte| {
@@ -167,7 +168,7 @@ pub(crate) struct CsvDiagnostics<'s> {
 }
 
 impl<'s> CsvDiagnostics<'s> {
-    /// Creates an empty collector for `source`.
+    /// Creates an empty collector for the warnings and the count of skipped lines of the CSV file `source`.
     pub(crate) fn new(source: &'s Arc<SourceFile>) -> CsvDiagnostics<'s> {
         CsvDiagnostics { source, diagnostics: Vec::new(), warning_count: 0, skipped_lines: 0 }
     }
@@ -199,7 +200,7 @@ impl<'s> CsvDiagnostics<'s> {
         self.skipped_lines += 1;
     }
 
-    /// Returns the number of skipped lines.
+    /// Returns how many lines of the CSV file have been skipped as invalid so far.
     pub(crate) fn skipped_lines(&self) -> usize {
         self.skipped_lines
     }

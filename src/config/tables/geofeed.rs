@@ -31,7 +31,8 @@ const UNKNOWN_COUNTRY: &str = "ZZ";
 /// Maximum number of title and header lines before the first entry.
 const HEADER_LINES_MAX: usize = 2;
 
-/// Parses a geofeed. Returns its valid entries, and diagnostics for the rest.
+/// Parses a geofeed (RFC 8805), a CSV file that maps IP prefixes to locations. Returns its valid entries, and
+/// diagnostics for the rest.
 pub fn parse_geofeed(source: &Arc<SourceFile>) -> (Geofeed, Vec<Diagnostic>) {
     let mut parser = GeofeedParser {
         source,
@@ -91,7 +92,8 @@ struct GeofeedParser<'a> {
 }
 
 impl GeofeedParser<'_> {
-    /// Counts a skipped line and warns at `span`. `describe` returns the message and hint.
+    /// Counts an invalid geofeed line as skipped, and warns at the byte range `span`. `describe` returns the
+    /// warning's message and hint.
     fn skip_line(&mut self, span: &Range<usize>, describe: impl FnOnce() -> (String, Option<String>)) {
         self.diagnostics.warn(span, describe);
         self.diagnostics.count_skipped_line();
@@ -119,8 +121,8 @@ impl GeofeedParser<'_> {
     }
 
     /// Returns one note for all geofeed entries that may have no effect because their location covers at most
-    /// half of a /24 (/56 for IPv6): such a subnet gets the answer for most of its addresses. Entries longer
-    /// than /64 get their own warnings.
+    /// half of a /24 (/56 for IPv6), or `None` if there are none. All clients in such a subnet are steered by
+    /// the location of most of its addresses. Entries longer than /64 get their own warnings.
     fn minority_entries_note(&self) -> Option<Diagnostic> {
         let is_partial_subnet = |entry: &GeofeedEntry| {
             (enclosing_subnet(entry.prefix.address()).prefix_len() + 1..=IPV6_PREFIX_LEN_MAX)
@@ -273,7 +275,8 @@ impl GeofeedParser<'_> {
     }
 }
 
-/// Returns the network that contains a prefix written with host bits set.
+/// Parses the IP prefix `text` and clears its host bits, so that `192.0.2.7/24` gives `192.0.2.0/24`. Returns
+/// `None` if it is malformed.
 fn enclosing_network(text: &str) -> Option<Prefix> {
     let (address, prefix_len) = text.split_once('/')?;
     let (address, prefix_len): (IpAddr, u8) = (address.parse().ok()?, prefix_len.parse().ok()?);

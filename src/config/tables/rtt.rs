@@ -151,8 +151,8 @@ fn parse_rows(
     (rows, diagnostics)
 }
 
-/// Formats an RTT table as CSV. `cluster_keys` is indexed by cluster ID, and `measured_until` is the Unix
-/// time of the newest measurement.
+/// Formats `rows` of round-trip times from clients to clusters as a CSV table. `cluster_keys` holds the
+/// cluster names, indexed by cluster ID, and `measured_until` is the Unix time of the newest measurement.
 pub fn format_rtt_table(rows: &[RttRow], cluster_keys: &[&str], measured_until: Option<Duration>) -> String {
     let measured_until = measured_until.and_then(|measured_until| {
         Timestamp::from_second(i64::try_from(measured_until.as_secs()).ok()?).ok()
@@ -236,8 +236,8 @@ struct RttRowParser<'a> {
 }
 
 impl RttRowParser<'_> {
-    /// Skips a line with a warning at `field`, or at the whole line if it is `None`. `describe` returns the
-    /// message and hint.
+    /// Counts an invalid `line` of a round-trip time CSV table as skipped, with a warning at `field`, or at
+    /// the whole line if that is `None`. `describe` returns the warning's message and hint.
     fn skip_line(
         &mut self,
         line: &CsvLine<'_>,
@@ -377,7 +377,8 @@ fn is_digits(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit())
 }
 
-/// Parses `lat;lon`.
+/// Parses geographic coordinates written as `latitude;longitude` in degrees. Returns `None` if they are
+/// malformed or out of range.
 fn parse_point(text: &str) -> Option<GeoPoint> {
     let (lat, lon) = text.split_once(';')?;
     GeoPoint::new(lat.trim().parse().ok()?, lon.trim().parse().ok()?)

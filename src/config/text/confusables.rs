@@ -55,7 +55,8 @@ impl ConfusableChar {
         format!("{name} (U+{:04X})", u32::from(character))
     }
 
-    /// Returns a hint that says what to type instead.
+    /// Returns a diagnostic hint that says what to type instead of this invisible or ASCII look-alike
+    /// character, such as a straight quote for a curly one.
     pub(crate) fn hint(self) -> String {
         match self {
             ConfusableChar::Space => "replace the character with a regular space".into(),

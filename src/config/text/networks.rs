@@ -51,7 +51,8 @@ pub(crate) fn parse_prefix(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagno
     prefix
 }
 
-/// Takes `key` from `table` as a list of prefixes, or returns the key's default.
+/// Removes `key` from the TOML `table` and parses its value as a list of IP prefixes, reporting invalid ones.
+/// Returns the schema's default if the key is absent.
 pub(crate) fn take_prefix_list(
     table: &mut TableReader<'_>,
     key: &'static str,

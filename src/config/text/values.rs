@@ -49,7 +49,8 @@ pub(crate) fn parse_peer_address(
     socket
 }
 
-/// Parses `text` as a name relative to `origin`. Reports a name outside the zone with `hint`.
+/// Parses `text` as a domain name relative to the zone `origin`. Reports an error at `span` and returns
+/// `None` if the name is invalid or outside the zone; the latter error gets `hint` as its suggested fix.
 pub(crate) fn parse_name_in_zone(
     text: &str,
     span: &SourceSpan,
@@ -87,7 +88,8 @@ pub(crate) fn parse_name_in_zone(
     Some(owner)
 }
 
-/// Takes the `ttl` key from `table`, in whole seconds. The result gets `span` if the default is used.
+/// Removes the `ttl` key from the TOML `table` and returns it in seconds, reporting a value that is not a
+/// whole number of seconds. If the key is absent, returns the default, with `span` as its source location.
 pub(crate) fn take_ttl(
     table: &mut TableReader<'_>,
     span: &SourceSpan,

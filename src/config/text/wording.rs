@@ -80,7 +80,8 @@ pub(crate) fn redact_query_string(text: &str) -> Cow<'_, str> {
     }
 }
 
-/// Returns the reason why `key` is not a single LDH label (RFC 1123 §2.1), or `None` if it is valid.
+/// Returns why `key`, a name defined in the configuration, is not a single DNS label of letters, digits and
+/// hyphens (RFC 1123 §2.1), such as `is empty`. Returns `None` if it is valid.
 pub fn invalid_key_reason(key: &str) -> Option<&'static str> {
     let is_ldh = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-';
     match key {

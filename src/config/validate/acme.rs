@@ -15,7 +15,8 @@ use steerdns_core::dns::wire::tsig::TsigKey;
 use steerdns_core::dns::zone::acme_challenge::ChallengeName;
 use steerdns_core::dns::zone::record::rtype;
 
-/// Returns the ACME challenge names of each zone, in the order of `config.zones`.
+/// Validates and returns, for each zone in the order of `config.zones`, the names at which ACME clients may
+/// publish DNS-01 challenges. `keys` holds the TSIG keys that those clients may be configured to use.
 pub(super) fn resolve_challenges(
     config: &ParsedConfig,
     keys: &[Arc<TsigKey>],

@@ -15,8 +15,9 @@ use steerdns_core::topology::cluster::CheckId;
 /// The maximum number of probes in one check. Every verdict iterates over all of them.
 const PROBES_MAX: usize = 64;
 
-/// Returns all health checks with their root certificates, secrets and sub-check IDs resolved. Reports
-/// composite checks that form a cycle or have too many probes.
+/// Builds all health checks of clusters.toml, attaching their root certificates and secrets and converting
+/// the names of sub-checks to IDs. Reports composite checks (those made of other checks) that form a cycle or
+/// have too many probes.
 pub(super) fn resolve_checks(
     config: &ParsedConfig,
     key_index: &KeyIndex<'_>,
@@ -64,7 +65,8 @@ pub(super) fn resolve_checks(
     checks.into_iter().map(Arc::new).collect()
 }
 
-/// Resolves the secrets, root certificates and sub-check IDs of one check.
+/// Builds a health check from its parsed definition `raw`, attaching its secrets and root certificates. If it
+/// is composed of other checks, converts their names to IDs and reports unknown ones.
 fn resolve_check(
     raw: &RawCheck,
     config: &ParsedConfig,
@@ -100,8 +102,8 @@ fn count_probes(checks: &[HealthCheck], index: usize, cache: &mut [Option<usize>
     *cache[index].insert(usize::min(sum, PROBES_MAX + 1))
 }
 
-/// Returns the path of check indices that leads from `start` back to itself through sub-checks, if there is
-/// one.
+/// Detects a composite health check that includes itself, directly or indirectly. Returns the path of indices
+/// into `checks` that leads from `start` back to itself through sub-checks, or `None` if there is none.
 fn find_cycle(checks: &[HealthCheck], start: usize) -> Option<Vec<usize>> {
     // For each check, the parent through which the search reached it. `None` for `start`.
     let mut parents: Vec<Option<usize>> = vec![None; checks.len()];

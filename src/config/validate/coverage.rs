@@ -87,8 +87,9 @@ pub(super) fn check_coverage(
     }
 }
 
-/// Returns whether a name in a policy rule's `only` list of clusters already has its own error, because it is
-/// unknown or the policy does not list that cluster.
+/// Returns whether an error has already been reported for a name in `list`, the clusters that a steering rule
+/// restricts its clients to (`only`). That is the case if the name is unknown or `policy` does not list that
+/// cluster. Used to avoid follow-up errors.
 fn is_already_reported(
     list: &SpannedValue<Vec<SpannedValue<Arc<str>>>>,
     policy: &RawPolicy,
@@ -106,7 +107,8 @@ fn is_already_reported(
     })
 }
 
-/// Reports a service whose policy has no clusters, because none are defined or none have nodes.
+/// Reports why the steered name `service` has no cluster to send clients to: clusters.toml defines none, or
+/// none has nodes. Call it when the service's steering policy has no clusters.
 fn report_no_clusters(
     service: &ResolvedService<'_>,
     config: &ParsedConfig,
@@ -127,8 +129,9 @@ fn report_no_clusters(
     }
 }
 
-/// Returns the address families that a service answers. Reports a service that does not set `ipv6` if only
-/// some of its clusters have IPv6 addresses.
+/// Returns the IP families (IPv4, IPv6) in which the steered name `service` answers address queries, based on
+/// the addresses of the clusters in `policy`. Reports a service that does not set `ipv6` if only some of
+/// those clusters have IPv6 addresses.
 fn resolve_address_families(
     service: &ResolvedService<'_>,
     policy: &Policy,
@@ -165,7 +168,9 @@ fn resolve_address_families(
     families
 }
 
-/// Reports a service's fallback cluster if it lacks addresses in one of `families`.
+/// Reports an error if the cluster that `service` falls back to when all its own clusters are down has no
+/// address in one of `families`, the IP families that the service answers. A CDN reached by host name is
+/// exempt.
 fn check_fallback_families(
     service: &ResolvedService<'_>,
     families: &[IpFamily],
@@ -191,7 +196,8 @@ fn check_fallback_families(
     }
 }
 
-/// Reports clusters that have no health check, unless the service specifies one.
+/// Reports an error if the steered DNS name `service` sets no health check, and a cluster in its `policy` or
+/// its fallback cluster sets none either. Failures of that cluster would go unnoticed.
 fn require_health_checks(
     service: &ResolvedService<'_>,
     policy: &Policy,
@@ -257,7 +263,8 @@ fn missing_family_error(
     ))
 }
 
-/// Lists the clusters' keys in backticks for a message, truncating a long list.
+/// Formats the names of the clusters `ids` in backticks for a diagnostic, truncating a long list with
+/// `(and N more)`. `inventory` holds all configured clusters.
 fn format_cluster_list(ids: &[&ClusterId], inventory: &Inventory) -> String {
     let keys: Vec<&str> =
         ids.iter().take(LISTED_CLUSTERS_MAX).map(|id| &*inventory.cluster(**id).key).collect();

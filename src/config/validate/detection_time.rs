@@ -52,8 +52,8 @@ pub(super) fn check_detection_times(
     }
 }
 
-/// Returns a warning if a service's TTL is long, because caches may send clients to a failed node for that
-/// long.
+/// Returns a warning if the TTL of a service (steered DNS name) is long, because caches may send clients to a
+/// failed node for that long.
 fn lint_long_ttl(service: &ResolvedService<'_>) -> Option<Diagnostic> {
     let ttl_secs = &service.raw.ttl_secs;
     let ttl = Duration::from_secs(ttl_secs.value.into());

@@ -87,7 +87,8 @@ pub(super) fn cap_soa_expire(config: &mut ParsedConfig, diagnostics: &mut Vec<Di
     }
 }
 
-/// Reports key records in a signed zone's zone file, and any of its `children` that it does not delegate.
+/// Validates a DNSSEC-signed `zone`. Reports DNSKEY, CDS and CDNSKEY records at its apex, which steerdns
+/// generates itself, and any of `children`, its child zones on this server, that it does not delegate.
 fn check_signed_zone(zone: &RawZone, children: &[&Name], diagnostics: &mut Vec<Diagnostic>) {
     let Some(dnssec) = &zone.steering.dnssec else { return };
     let is_key_type = |rtype| matches!(rtype, rtype::DNSKEY | rtype::CDS | rtype::CDNSKEY);

@@ -51,9 +51,10 @@ pub(super) fn require_nodes(config: &mut ParsedConfig, diagnostics: &mut Vec<Dia
     }
 }
 
-/// Returns the list of all clusters (`inventory`) with the `writer` field set on each one that may register
-/// its addresses in a zone by DNS UPDATE. This lets the cluster and node names in the configuration be
-/// resolved before [`add_dynamic_clusters`] creates the clusters for those addresses.
+/// Returns the list of all clusters (`inventory`) with a mark, the `writer` field, on each one that may
+/// register its addresses in a zone by DNS UPDATE. Validation needs the mark to resolve cluster and node
+/// names in the configuration, because it runs before [`add_dynamic_clusters`] sets up the clusters that hold
+/// those addresses.
 pub(super) fn mark_writer_clusters<'i>(
     config: &ParsedConfig,
     inventory: &'i Inventory,
@@ -151,8 +152,9 @@ fn check_only_soa_and_ns(zone: &RawZone, raw: &RawDynamicConfig, diagnostics: &m
     }
 }
 
-/// Reports a TSIG key that a zone's DNS UPDATE settings list twice, or that a secondary also uses for
-/// transfers. The key determines which records its holder sees, so each party needs its own.
+/// Reports a TSIG key that a zone's DNS UPDATE settings (`raw`) list twice, or that a secondary also uses for
+/// transfers. Each party needs its own key, because a transfer signed with an update key contains only the
+/// records that were added with that key.
 fn check_distinct_keys(
     raw: &RawDynamicConfig,
     secondaries: &SecondariesConfig,
@@ -257,8 +259,8 @@ pub(super) fn add_dynamic_clusters(parts: &mut PlanInput, diagnostics: &mut Vec<
     Some(())
 }
 
-/// Creates the node that stands in for the addresses that a cluster will later publish by DNS UPDATE. It has
-/// one address in each family that the dynamic zone can serve.
+/// Creates a dummy node (server) that stands in for the addresses that a cluster will later publish by DNS
+/// UPDATE in the zone `dynamic`. It has one address in each IP family that the zone can serve.
 fn placeholder_node(dynamic: &DynamicZoneConfig) -> Node {
     let networks = dynamic.networks.iter().map(|network| network.address());
     let all: Vec<IpAddr> = networks.chain(dynamic.load_balancers.iter().map(placeholder_address)).collect();
@@ -278,12 +280,12 @@ fn probes_depend_on_host(service: &Service, checks: &[Arc<HealthCheck>]) -> bool
     })
 }
 
-/// Sets up the cluster that will hold the addresses that cluster `id` registers by DNS UPDATE, and returns
-/// its ID. Its only node is `placeholder`, a dummy that stands in for those addresses, and it gets the load
-/// `capacity`.
+/// Sets up a cluster (group of servers) in `inventory` to hold the addresses that the configured cluster `id`
+/// will register by DNS UPDATE, and returns its ID. Since those addresses are not known yet, its only node is
+/// the dummy `placeholder`. `capacity` is the load that it is assumed to handle.
 ///
-/// Reuses cluster `id` if it has no configured nodes, or else adds a copy to `inventory`, named after the
-/// zone or name pattern `name`. Reports an error and returns `None` if there are too many clusters.
+/// Reuses cluster `id` if it has no configured nodes, or else adds a copy, named after the zone or name
+/// pattern `name`. Reports an error and returns `None` if there are too many clusters.
 fn add_writer_cluster(
     inventory: &mut Inventory,
     id: ClusterId,
@@ -346,7 +348,8 @@ fn unique_twin_key(cluster: &str, name: &Name, inventory: &Inventory) -> Arc<str
     keys.into_iter().find(is_free).unwrap_or_default().into()
 }
 
-/// Returns a copy of `policy` with its cluster IDs translated through `ids`.
+/// Returns a copy of the steering `policy` in which each cluster ID that is a key in `ids` is replaced by its
+/// value. Other IDs are unchanged.
 fn remap_cluster_ids(policy: &Policy, ids: &HashMap<ClusterId, ClusterId>) -> Policy {
     let mut policy = policy.clone();
     let rule_ids = policy.rules.iter_mut().flat_map(|rule| {

@@ -41,8 +41,9 @@ pub(super) fn check_expectations(
     diagnostics.append(&mut node_errors);
 }
 
-/// Expands the node names in the `down` list of `raw` to `cluster/node` form, so that `sin-1` becomes
-/// `sin/sin-1`. `raw` is a configured assertion about which cluster a client gets while those nodes are down.
+/// Expands the node names in a routing assertion to `cluster/node` form, so that `sin-1` becomes `sin/sin-1`.
+/// The assertion `raw` comes from the configuration, and states which cluster a client must get while the
+/// nodes in its `down` list are down.
 pub(super) fn qualify_down_targets(mut raw: RawExpectation, inventory: &Inventory) -> RawExpectation {
     for down in &mut raw.expectation.down {
         // A name that matches nothing has already been reported.

@@ -74,7 +74,9 @@ pub(super) fn check_node_pathways(config: &ParsedConfig, diagnostics: &mut Vec<D
     }
 }
 
-/// Returns whether the policy of `service` can send clients to `cluster`.
+/// Returns whether the steered name `service` may send clients to `cluster`: its own cluster list, or else
+/// that of its steering policy, names the cluster or its region, or there is no such list. A named policy is
+/// looked up in `zone` and then in `file` (clusters.toml).
 fn can_select_cluster(
     service: &RawService,
     cluster: &RawCluster,
@@ -212,8 +214,9 @@ impl ExposedNames {
     }
 }
 
-/// Builds the service behind `owner`, the DNS name of a single cluster. It answers all clients with the
-/// cluster's nodes that pass `check`, or the cluster's own health check if that is `None`.
+/// Builds the steering settings for `owner`, the generated DNS name of a single cluster (`<cluster>.<zone>`).
+/// All clients get the cluster's nodes that pass the health `check`, or the cluster's own check if that is
+/// `None`. `expose`, the zone setting that requests such names, supplies the TTL.
 fn build_cluster_service(
     expose: &RawExposeConfig,
     owner: Name,

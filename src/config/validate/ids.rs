@@ -20,7 +20,8 @@ pub(super) struct KeyIndex<'w> {
 }
 
 impl<'w> KeyIndex<'w> {
-    /// Indexes the cluster and check keys in clusters.toml.
+    /// Builds the index that maps the names of the clusters and health checks in clusters.toml (`file`) to
+    /// their IDs.
     pub(super) fn new(file: &'w ClustersConfig) -> KeyIndex<'w> {
         // The parser has already reported more clusters or checks than an ID can represent.
         let id = |index: usize| u16::try_from(index).unwrap_or(u16::MAX);
@@ -33,7 +34,8 @@ impl<'w> KeyIndex<'w> {
         }
     }
 
-    /// Returns the ID of the cluster with this key. Reports an unknown key.
+    /// Returns the ID of the cluster named `key` in clusters.toml. Reports an unknown name and returns
+    /// `None`.
     pub(super) fn resolve_cluster(
         &self,
         key: &SpannedValue<Arc<str>>,
@@ -52,8 +54,8 @@ impl<'w> KeyIndex<'w> {
         self.clusters.contains_key(key)
     }
 
-    /// Returns the cluster with this key, or else all clusters of the region with this name, in file order.
-    /// Reports an unknown name.
+    /// Returns the ID of the cluster named `key` in clusters.toml, or else the IDs of all clusters whose
+    /// `region` is `key`, in file order. Reports an unknown name and returns an empty list.
     pub(super) fn resolve_cluster_or_region(
         &self,
         key: &SpannedValue<Arc<str>>,
@@ -76,7 +78,8 @@ impl<'w> KeyIndex<'w> {
         self.file.clusters[usize::from(id.0)].target.is_some()
     }
 
-    /// Returns the ID of the check with this key. Reports an unknown key.
+    /// Returns the ID of the health check named `key` in clusters.toml. Reports an unknown name and returns
+    /// `None`.
     pub(super) fn resolve_check(
         &self,
         key: &SpannedValue<Arc<str>>,
@@ -90,15 +93,16 @@ impl<'w> KeyIndex<'w> {
         id
     }
 
-    /// Returns the IDs of all clusters, in file order.
+    /// Returns the IDs of all clusters, in their order in clusters.toml.
     pub(super) fn all_cluster_ids(&self) -> Vec<ClusterId> {
         let mut ids: Vec<ClusterId> = self.clusters.values().copied().collect();
         ids.sort_unstable();
         ids
     }
 
-    /// Reports that no `noun` is named `key`, with a hint based on the `known` names. Does nothing if
-    /// clusters.toml has syntax errors, which may hide the definition.
+    /// Reports an error such as "unknown cluster" for the undefined name `key`, where `noun` is the kind of
+    /// item. The hint suggests names from `known`. Does nothing if clusters.toml has syntax errors, which may
+    /// hide the definition.
     pub(super) fn report_unknown<'k>(
         &self,
         key: &SpannedValue<Arc<str>>,

@@ -57,8 +57,9 @@ pub(super) fn check_locations(
     }
 }
 
-/// Returns a note if `location` looks like a city's mistyped coordinates, or is at sea. `noun` and `key` name
-/// the cluster or vantage point in the message.
+/// Returns a note if `location` looks like a city's mistyped coordinates, or is at sea according to `land`.
+/// `noun` and `key` are the kind and name of what is located there, for the message: a cluster, or a vantage
+/// point (a location that health checks run from).
 fn lint_location(
     noun: &str,
     key: &str,

@@ -110,8 +110,9 @@ impl<'w> PolicyTable<'w> {
         policies
     }
 
-    /// Adds a copy of the service's named policy that uses only the clusters that the service lists, if it
-    /// sets both `policy` and `clusters`. `zone` is the index of the service's zone.
+    /// Adds a copy of the steering policy that `service` names, restricted to the clusters in the service's
+    /// own `clusters` list. Does nothing unless the service sets both `policy` and `clusters`. `zone` is the
+    /// index of the service's zone, where the policy name is looked up first.
     fn add_subset_policy(
         &mut self,
         service: &'w RawService,
@@ -157,8 +158,9 @@ impl<'w> PolicyTable<'w> {
         self.all.push(ResolvedPolicy { raw, is_inline: true, policy });
     }
 
-    /// Returns the index in this table of the policy that `service` uses. A policy name is looked up in the
-    /// zone with index `zone` and then in clusters.toml, and is reported if unknown.
+    /// Returns the index in this table of the steering policy that the steered name `service` uses. A policy
+    /// name is looked up in the zone with index `zone` and then in clusters.toml. Returns `None` if the
+    /// policy is invalid or unknown, and reports an unknown name.
     pub(super) fn find_for_service(
         &self,
         service: &RawService,
@@ -256,7 +258,7 @@ fn restrict_rule(rule: &PolicyRule, clusters: &[ClusterId]) -> PolicyRule {
     PolicyRule { order, distance_groups: nearest, ..rule.clone() }
 }
 
-/// Returns whether two policies are identical apart from their names.
+/// Returns whether two steering policies have identical settings apart from their names (`key`).
 fn is_equal_except_key(policy: &Policy, other: &Policy) -> bool {
     let Policy {
         key: _,

@@ -56,11 +56,12 @@ impl ResolvedService<'_> {
         })
     }
 
-    /// Returns the service's HTTPS, SVCB and SRV records as (owner, type, record parameters, extra clusters).
+    /// Returns the HTTPS, SVCB and SRV records to generate for this steered name, as (owner, type, record
+    /// parameters, backup count).
     ///
-    /// The last is how many clusters an answer lists after the client's first choice. It comes from the
-    /// `next` setting, and defaults to one if the zone has per-cluster names (`expose`) and to zero
-    /// otherwise.
+    /// The backup count is how many further clusters an answer lists after the one that is best for the
+    /// client. It comes from the `next` setting, and defaults to one if the zone gives each cluster its own
+    /// DNS name (`expose`) and to zero otherwise.
     pub(super) fn bindings(&self, config: &ParsedConfig) -> Vec<(Name, u16, BindingRecords, u8)> {
         let exposed = config.zones[self.zone_index].steering.expose.is_some();
         let resolved = self.raw.bindings.iter().map(|binding| {
@@ -70,15 +71,16 @@ impl ResolvedService<'_> {
         resolved.collect()
     }
 
-    /// Returns the cluster that answers when all of the service's own clusters are down, if its `all_down`
-    /// setting names one.
+    /// Returns the cluster that this service (steered name) sends clients to when all of its own clusters are
+    /// down, or `None` if its `all_down` setting does not name one.
     pub(super) fn fallback(&self) -> Option<ClusterId> {
         self.all_down?.fallback_cluster()
     }
 }
 
-/// Resolves the policy, health check and fallback cluster names of every service in every zone. Reports
-/// services that are defined twice, belong in a child zone or conflict with zone file records.
+/// Validates every service (steered DNS name) of every zone, and looks up the steering policy, health check
+/// and fallback cluster that it names. Reports services that are defined twice, belong in a child zone or
+/// conflict with zone file records.
 pub(super) fn resolve_services<'w>(
     config: &'w ParsedConfig,
     key_index: &KeyIndex<'_>,
@@ -200,8 +202,8 @@ fn check_bindings<'w>(
     }
 }
 
-/// Returns the origin of the zone that contains `owner`, if that is not the zone at index `zone` but a child
-/// zone on this server.
+/// Returns the origin of the child zone on this server that contains `owner`, or `None` if `owner` belongs to
+/// the zone at index `zone` itself or to no zone. `origins` maps each zone's origin to its index in `config`.
 pub(super) fn find_child_zone<'w>(
     owner: &Name,
     zone: usize,
@@ -278,7 +280,7 @@ impl<'z> RecordConflictIndex<'z> {
     }
 }
 
-/// Formats a service's name for a message, in backticks.
+/// Formats the DNS name of a service in backticks, for use in a diagnostic.
 pub(super) fn format_service_name(service: &RawService) -> String {
     format!("`{}`", format_value(&service.owner.value.to_string()))
 }

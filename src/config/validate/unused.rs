@@ -39,7 +39,7 @@ pub(super) fn check_unused(
     );
 }
 
-/// Warns about each named policy that no service uses.
+/// Warns about each named steering policy (`[policy.…]`) that no service (steered DNS name) uses.
 fn warn_unused_policies(
     policies: &PolicyTable<'_>,
     services: &[ResolvedService<'_>],
@@ -59,7 +59,8 @@ fn warn_unused_policies(
     }
 }
 
-/// Warns about each check that no cluster, service or composite check refers to.
+/// Warns about each health check in clusters.toml that no cluster, service or composite health check refers
+/// to.
 fn warn_unused_checks(
     config: &ParsedConfig,
     services: &[ResolvedService<'_>],
@@ -77,7 +78,8 @@ fn warn_unused_checks(
     }
 }
 
-/// Warns about each cluster that no policy can select and no service uses as its fallback.
+/// Warns about each configured cluster that can never receive clients: no steering policy can select it, and
+/// no service uses it as the fallback for when all its other clusters are down.
 fn warn_unreachable_clusters(
     config: &ParsedConfig,
     policies: &PolicyTable<'_>,
@@ -97,7 +99,8 @@ fn warn_unreachable_clusters(
     }
 }
 
-/// Returns the clusters that a policy can send at least one client to.
+/// Returns the clusters that a steering policy can send at least one client to. These are all its clusters,
+/// unless its rules restrict every client to specific ones (`only`).
 fn reachable_clusters(policy: &ResolvedPolicy<'_>) -> Vec<ClusterId> {
     let mut reached = Vec::new();
     for (raw, rule) in policy.raw.rules.iter().zip(&policy.policy.rules) {

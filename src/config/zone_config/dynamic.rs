@@ -207,9 +207,10 @@ fn parse_name_pattern(
 }
 
 impl RawNamePattern {
-    /// Builds the service (steering settings) for the names that are added by DNS UPDATE and match this
-    /// pattern, inheriting unset settings from the zone's `default` service. Reports clusters in the
-    /// pattern's list that are not among `writers`, the clusters that may update the zone.
+    /// Builds the steering settings for the DNS names that are added by DNS UPDATE and match this pattern,
+    /// such as `*.apps`. Unset settings are inherited from `default`, the zone's settings for all such names.
+    /// `writers` lists the clusters that may update the zone; any other cluster that the pattern lists is
+    /// reported.
     fn into_service(
         self,
         default: &RawService,
@@ -243,10 +244,9 @@ impl RawNamePattern {
     }
 }
 
-/// Returns the values for the `policy` and `clusters` fields of the service at `owner`, so that it steers
-/// clients only to `clusters`. If the service refers to a steering policy by name (`named`), returns that
-/// policy and `clusters` unchanged. Otherwise, returns a new policy that orders `clusters` by distance to the
-/// client, and `None` because no separate list is needed.
+/// Returns the steering policy and optional cluster filter that make the DNS name `owner` send clients only
+/// to `clusters`. If the configuration names a policy (`named`), returns it with `clusters` as the filter.
+/// Otherwise, returns a new policy that orders `clusters` by distance to the client, and no filter.
 fn policy_for_clusters(
     named: Option<ServicePolicy>,
     clusters: ClusterList,

@@ -122,7 +122,8 @@ pub enum RawAllDown {
     Fallback(SpannedValue<Arc<str>>),
 }
 
-/// Parses the TOML file of the zone `origin`.
+/// Parses `source`, the TOML file that accompanies the zone file of `origin` and defines its steered names,
+/// steering policies and other settings.
 pub fn parse_zone_config(
     source: &Arc<SourceFile>,
     origin: &Name,
@@ -149,8 +150,8 @@ const STATIC_ONLY_KEYS: [(&str, &str); 3] = [
     ),
 ];
 
-/// Parses the top level of `zones/<origin>.toml`. In a dynamic zone, rejects keys that apply only to static
-/// zones.
+/// Parses the top level of `zones/<origin>.toml`, which holds a zone's steered names, policies and other
+/// settings. If the zone accepts DNS UPDATE, rejects keys that apply only to static zones.
 fn parse_root_table(
     mut table: TableReader<'_>,
     origin: &Name,
@@ -221,7 +222,8 @@ fn parse_dnssec(
     })
 }
 
-/// Parses a `[service.…]` table, whose key is the service's name in the zone `origin`.
+/// Parses a `[service.…]` table, which defines a steered DNS name: its TTL, health check and policy for
+/// choosing clusters. The table's key is that name, relative to the zone `origin`.
 fn parse_service(
     value: &ConfigValue<'_>,
     origin: &Name,
@@ -304,8 +306,8 @@ fn take_spread_answers(table: &mut TableReader<'_>, diagnostics: &mut Vec<Diagno
 /// The values of `ipv6`.
 const IPV6_MODES: [(&str, Ipv6Mode); 2] = [("far", Ipv6Mode::Far), ("off", Ipv6Mode::Off)];
 
-/// Reports unknown nested tables in a service. These usually come from an unquoted dotted name, as in
-/// `[service.play.eu]`.
+/// Reports each unknown table nested in `table`, the contents of the `[service.…]` entry `value`. These
+/// usually come from an unquoted dotted name, as in `[service.play.eu]`.
 fn reject_nested_tables(
     value: &ConfigValue<'_>,
     table: &mut TableReader<'_>,

@@ -26,7 +26,8 @@ pub struct RawServiceBinding {
 }
 
 impl RawServiceBinding {
-    /// Returns the name of the record type that the service requests: `HTTPS`, `SVCB` or `SRV`.
+    /// Returns the type of the DNS record that this setting asks steerdns to generate: `HTTPS`, `SVCB` or
+    /// `SRV`.
     pub(crate) fn rtype_name(&self) -> &'static str {
         match self.rtype {
             rtype::HTTPS => "HTTPS",
@@ -128,8 +129,8 @@ fn parse_srv_bindings(
     bindings.collect()
 }
 
-/// Parses `next`: how many further clusters an HTTPS, SVCB or SRV answer lists after the client's first
-/// choice.
+/// Removes and parses the `next` key of `table`: how many backup clusters an HTTPS, SVCB or SRV answer lists
+/// after the one that is best for the client. Returns `None` if the key is absent or invalid.
 fn parse_extra_clusters(
     table: &mut TableReader<'_>,
     diagnostics: &mut Vec<Diagnostic>,

@@ -95,8 +95,9 @@ struct TargetLinter<'a> {
 }
 
 impl<'a> TargetLinter<'a> {
-    /// Indexes the names in `zone`, including empty non-terminals. `is_steered` returns whether a name
-    /// belongs to a service.
+    /// Creates a linter for the names that the records of `zone` point to, by indexing the zone's names,
+    /// including empty non-terminals. `is_steered` returns whether a name is answered by GeoDNS steering and
+    /// so needs no record.
     fn new(zone: &'a ZoneFile, is_steered: &'a dyn Fn(&Name) -> bool) -> TargetLinter<'a> {
         let mut owners: HashMap<&[u8], OwnerInfo> = HashMap::with_capacity(zone.records.len());
         let mut existing_names = HashSet::with_capacity(zone.records.len());
@@ -267,8 +268,8 @@ impl<'a> TargetLinter<'a> {
 }
 
 impl OwnerInfo {
-    /// Returns the result of a lookup that ends at this owner: its CNAME if it has one, or else whether it
-    /// has an address.
+    /// Returns what an address lookup finds at this owner name in the zone file: its CNAME record if it has
+    /// one, or else whether it has an A or AAAA record.
     fn to_lookup_result(&self) -> TargetLookup {
         match self.cname {
             Some(cname) => TargetLookup::Alias(cname),

@@ -11,7 +11,8 @@ use crate::zonefile::{lint_typos, record_header};
 use steerdns_core::dns::wire::name::{Name, encode_name};
 
 impl ZoneParser<'_> {
-    /// Parses and applies a directive. The first of `tokens` is its keyword.
+    /// Parses and applies a zone file directive such as `$ORIGIN`, `$TTL` or `$INCLUDE`. The first of
+    /// `tokens` is its keyword.
     pub(super) fn parse_directive(
         &mut self,
         source_text: &SourceText<'_>,

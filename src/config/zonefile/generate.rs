@@ -200,8 +200,8 @@ fn expand_parts(parts: &[TemplatePart], index: u64, text: &mut String) -> Result
     Ok(())
 }
 
-/// Formats a number as dot-separated nibbles, padded as in BIND: `width` counts both digits and dots, so
-/// padding to an even width ends with a dot.
+/// Formats a number as dot-separated hexadecimal digits (nibbles) for `$GENERATE`, in uppercase if `upper`.
+/// Pads as in BIND: `width` counts both digits and dots, so padding to an even width ends with a dot.
 fn format_nibbles(mut value: u64, mut width: usize, upper: bool) -> String {
     let mut text = String::new();
     loop {

@@ -50,7 +50,8 @@ struct InvalidRecords<'f, 'i> {
 }
 
 impl InvalidRecords<'_, '_> {
-    /// Reports a diagnostic for the record at `index`, and marks the record for removal.
+    /// Reports `diagnostic` for the zone's record at `index`, and marks that record for removal from the
+    /// zone.
     fn reject(&mut self, index: usize, diagnostic: Diagnostic) {
         self.indices.insert(index);
         self.collector.report(diagnostic);

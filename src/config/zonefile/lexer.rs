@@ -196,8 +196,8 @@ impl<'a> ZoneLexer<'a> {
         self.pos + rest.iter().position(|byte| matches!(byte, b'\n' | b'\r')).unwrap_or(rest.len())
     }
 
-    /// Advances to the next line or, inside parentheses, to the next line that starts with an owner or
-    /// directive.
+    /// Recovers from a syntax error by advancing to the next line or, if the error was inside parentheses
+    /// (`parenthesized`), to the next line that starts with an owner or directive.
     fn skip_invalid_entry(&mut self, parenthesized: bool) {
         loop {
             self.pos = (self.line_end() + 1).min(self.text.len());

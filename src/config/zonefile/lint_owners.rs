@@ -71,8 +71,8 @@ impl ZoneParser<'_> {
     }
 }
 
-/// Returns whether an owner was written with the zone name, `suffix`, but no trailing dot, so that the zone
-/// name is repeated.
+/// Returns whether `raw`, an owner name as written in a zone file, ends with the zone name `suffix` but has
+/// no trailing dot, so that the zone name is repeated in the parsed `owner`.
 fn is_missing_trailing_dot(raw: &str, owner: &Name, suffix: &str) -> bool {
     let end = raw.len().checked_sub(suffix.len()).map(|offset| &raw.as_bytes()[offset..]);
     let is_absolute = || Name::parse(raw, Some(&Name::root())).as_ref() == Ok(owner);

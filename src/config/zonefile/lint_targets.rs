@@ -73,8 +73,9 @@ pub(super) fn lint_non_hostname_target(
     Some((message, format!("did you mean `{}`?", relative.escape_debug())))
 }
 
-/// Returns the fully qualified name that an in-zone target was probably intended to be, if its labels suggest
-/// a missing trailing dot.
+/// Returns the name that the author probably meant if `target`, a name in RDATA, ended up inside `zone`
+/// because of a missing trailing dot: `mail.example.net.` for `mail.example.net.<zone>`. Returns `None` if
+/// its labels do not suggest that mistake.
 pub(super) fn guess_intended_fqdn(target: &Name, zone: &Name) -> Option<String> {
     let relative_part = strip_zone_suffix(target, zone);
     let fqdn = label_prefixes(&relative_part).find(|raw| looks_fully_qualified(raw, zone));

@@ -18,8 +18,9 @@ const WINDOWS_1252_ESCAPES: [(&str, char); 4] =
 const SPF_TERMS: [&str; 10] =
     ["include:", "ip4:", "ip6:", "exists:", "redirect=", "a ", "mx ", "-all", "~all", "?all"];
 
-/// Returns the typo that caused `error`, or else `error` itself. `tokens` are the entry's tokens that were
-/// read before the error.
+/// Replaces a zone file parse `error` with a more specific one if a typo explains it, such as `#` used to
+/// start a comment. Otherwise returns `error` itself. `tokens` are the entry's tokens that were read before
+/// the error.
 pub(super) fn find_root_cause(text: &str, tokens: &[ZoneToken], error: ZoneSyntaxError) -> ZoneSyntaxError {
     let is_include =
         tokens.first().is_some_and(|first| first.raw_text(text).eq_ignore_ascii_case("$INCLUDE"));
@@ -55,7 +56,8 @@ pub(super) fn find_owner_typo(text: &str, token: ZoneToken) -> Option<ZoneSyntax
     find_embedded_at_sign(text, token).or_else(|| find_confusable_in_token(text, token))
 }
 
-/// Detects an `@` that is only part of a name, as in GoDaddy exports: `_sip._tls.@`.
+/// Returns an error if the domain name `token` in the zone file `text` contains an unescaped `@` along with
+/// other characters, as in GoDaddy exports: `_sip._tls.@`. Only a standalone `@` means the origin.
 fn find_embedded_at_sign(text: &str, token: ZoneToken) -> Option<ZoneSyntaxError> {
     let raw = token.raw_text(text);
     if raw == "@" || !raw.contains('@') || raw.contains("\\@") {
@@ -72,7 +74,9 @@ fn find_embedded_at_sign(text: &str, token: ZoneToken) -> Option<ZoneSyntaxError
     Some(ZoneSyntaxError::new(token.range(), message).with_hint(hint))
 }
 
-/// Returns a likely typo in the RDATA `fields` of an `rtype` record that parsed successfully.
+/// Looks for a likely typo in the RDATA `fields` of an `rtype` record that parsed successfully, such as a
+/// curly quote or an unquoted `;` in TXT data. Returns an error that describes the first one. `text` is the
+/// zone file.
 pub(super) fn find_rdata_typo(rtype: u16, text: &str, fields: &[ZoneToken]) -> Option<ZoneSyntaxError> {
     if fields.first()?.raw_text(text) == "\\#" {
         return None;
@@ -160,7 +164,9 @@ fn find_unquoted_semicolon(text: &str, fields: &[ZoneToken]) -> Option<ZoneSynta
     Some(ZoneSyntaxError::new(token.range(), message).with_hint("enclose the entire value in double quotes"))
 }
 
-/// Detects quotes that became part of the value: single quotes, or escaped quotes inside the string's own.
+/// Returns an error if the RDATA strings `fields` in the zone file `text` are enclosed in quotes that would
+/// be served as part of the value: single quotes, backticks, or escaped double quotes inside the string's
+/// own.
 fn find_literal_quotes(text: &str, fields: &[ZoneToken]) -> Option<ZoneSyntaxError> {
     let (first, last) = (fields.first()?, fields.last()?);
     let is_around =

@@ -197,13 +197,14 @@ struct SourceText<'a> {
 }
 
 impl SourceText<'_> {
-    /// Converts a byte range in the text to a span. Generated text maps to its `$GENERATE` directive.
+    /// Converts a byte range in this zone file text to a source location for diagnostics. For text that
+    /// `$GENERATE` produced, returns the location of that directive.
     fn source_span(&self, range: Range<usize>) -> SourceSpan {
         SourceSpan { source: self.source.clone(), range: self.generated_by.clone().unwrap_or(range) }
     }
 
-    /// Converts a parse error in this text to a diagnostic. The message quotes the text if `$GENERATE`
-    /// produced it.
+    /// Converts a parse error in this zone file text to an error diagnostic with a source location. If the
+    /// text is a line that `$GENERATE` produced, the message quotes it.
     fn error_diagnostic(&self, error: ZoneSyntaxError) -> Diagnostic {
         let message = match &self.generated_by {
             Some(_) => format!("in `$GENERATE` output `{}`: {}", truncate_token(self.text), error.message),
@@ -224,7 +225,8 @@ impl SourceText<'_> {
 }
 
 impl ZoneParser<'_> {
-    /// Parses one file, starting with `origin` as the origin and `owner` as the previous owner.
+    /// Parses one zone file, either the main file or an included one, and adds its records to the zone.
+    /// `origin` is the initial `$ORIGIN`, and `owner` is the name that an indented first record inherits.
     fn parse_file(&mut self, source: &Arc<SourceFile>, origin: CurrentOrigin, owner: CurrentOwner) {
         self.include_stack.push(source.path.clone());
         let source_text = SourceText { text: &source.text, source, generated_by: None };
@@ -425,8 +427,9 @@ impl ZoneParser<'_> {
         })
     }
 
-    /// Sets a default TTL after a record of type `rtype` failed to parse, if it was the SOA. Otherwise, every
-    /// record that relies on the SOA minimum would also be reported as having no TTL.
+    /// Prevents follow-up errors after a record of type `rtype` failed to parse. If it was the SOA, sets a
+    /// dummy default TTL, because every record that relies on the SOA minimum would otherwise be reported as
+    /// having no TTL.
     fn suppress_missing_ttl_errors(&mut self, rtype: u16) {
         if rtype == rtype::SOA {
             self.default_ttl_secs.get_or_insert(0);

@@ -124,7 +124,8 @@ impl ZoneNormalizer<'_> {
         }
     }
 
-    /// Parses `token` as a name relative to `origin`, after applying any pending edit to it.
+    /// Parses the zone file `token` as a domain name relative to `origin`, as it will read once any queued
+    /// rewrite of it to standard syntax is applied. Returns `None` if the name is invalid.
     fn parse_edited_name(&self, token: ZoneToken, origin: &Name) -> Option<Name> {
         let mut raw = self.token_text(&token).to_owned();
         let edit = self
@@ -168,7 +169,8 @@ impl ZoneNormalizer<'_> {
         }
     }
 
-    /// Splits a TXT string that is longer than 255 bytes.
+    /// Queues a text edit that splits the TXT string `token` into several quoted strings of at most 255
+    /// bytes. Does nothing if it already fits.
     fn split_long_string(&mut self, token: &ZoneToken) {
         let bytes = token.unescaped_bytes(&self.source.text);
         if bytes.len() <= STRING_BYTES_MAX {

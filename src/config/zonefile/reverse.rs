@@ -30,8 +30,9 @@ pub(crate) fn reverse_name(prefix: Prefix) -> String {
     labels.iter().fold(top.to_owned(), |parent, label| format!("{label}.{parent}"))
 }
 
-/// Returns a message and hint if no client would query the PTR `owner` in `zone`. `raw` is the owner as
-/// written in the file.
+/// Checks that the PTR record's `owner` in `zone` is the reverse name of an IP address. Returns a warning
+/// message and a hint if it is not, since no client would query it. `raw` is the owner as written in the zone
+/// file.
 pub(super) fn lint_ptr_owner(raw: &str, owner: &Name, zone: &Name) -> Option<(String, String)> {
     let is_address_name = match owner.as_wire() {
         v4 if v4.ends_with(IN_ADDR_ARPA) => owner.label_count() <= 4 + 2,

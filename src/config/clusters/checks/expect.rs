@@ -15,7 +15,8 @@ pub(super) struct ExpectedResponse {
     pub(super) json: Vec<(String, ExpectedJsonValue)>,
 }
 
-/// Parses the `expect` table of an HTTP(S) check that uses `method`.
+/// Parses the `expect` table of an HTTP(S) health check: the status codes, body text, headers and JSON values
+/// that a healthy response has. Reports conditions on the body if `method` is HEAD.
 pub(super) fn parse_expected_response(
     mut table: TableReader<'_>,
     method: HttpMethod,

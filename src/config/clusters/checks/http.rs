@@ -37,7 +37,8 @@ pub(super) fn parse_http_check(table: &mut TableReader<'_>, diagnostics: &mut Ve
     }
 }
 
-/// Parses a check's TLS settings, and stores the path of its root certificate file in `roots`.
+/// Parses a health check's TLS settings, such as `sni` and `verify`, and stores the path of its root
+/// certificate file in `roots`.
 pub(super) fn parse_tls_settings(
     table: &mut TableReader<'_>,
     roots: &mut Option<SpannedValue<PathBuf>>,

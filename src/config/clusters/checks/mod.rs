@@ -104,7 +104,8 @@ const KINDS: &[(&str, CheckKindTag)] = &[
     ("at-least", CheckKindTag::Composite(CompositeMode::AtLeast)),
 ];
 
-/// Parses one `[check.…]` entry.
+/// Parses one `[check.…]` table of clusters.toml, which defines a health check: its kind (such as TCP or
+/// HTTP), port, timing and kind-specific settings.
 pub(crate) fn parse_check(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<RawCheck> {
     let key = value.parse_key_as_label("check", diagnostics);
     let mut table = value.parse_named_table("check", diagnostics)?;

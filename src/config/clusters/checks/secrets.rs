@@ -19,7 +19,8 @@ pub struct CheckSecretFiles {
 }
 
 impl CheckSecretFiles {
-    /// Returns the paths of all secret files. The client certificate is public, so only its key is included.
+    /// Returns the paths of the files that hold a health check's secrets, such as its keys and passphrase.
+    /// The TLS client certificate is public, so only its key is included.
     pub(crate) fn paths(&self) -> impl Iterator<Item = &SpannedValue<PathBuf>> {
         self.key.iter().chain(&self.passphrase).chain(self.client_identity.iter().map(|files| &files.key))
     }

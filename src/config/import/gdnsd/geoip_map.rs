@@ -29,6 +29,7 @@ enum MapKeyError {
 }
 
 impl fmt::Display for MapKeyError {
+    /// Writes why a key in a gdnsd geoip map cannot be imported.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             MapKeyError::PseudoCountry => f.write_str("obsolete pseudo-country code"),
@@ -229,8 +230,9 @@ impl GeoMapRuleBuilder<'_> {
         datacenters[skipped..].iter().flat_map(|datacenter| (self.datacenters.sites)(datacenter)).collect()
     }
 
-    /// Returns a rule that sends `clients` to the nearest datacenter in the map's `auto_dc_coords`. The
-    /// datacenters' secondary addresses are used only when all primary ones are down.
+    /// Returns a rule that sends `clients` to the nearest datacenter with coordinates in the gdnsd geoip
+    /// map's `auto_dc_coords`. The datacenters' secondary addresses are used only when all primary ones are
+    /// down.
     fn nearest_rule(&self, clients: ClientMatch) -> ImportedRule {
         let coordinates = self.map.get("auto_dc_coords").map(SourceValue::entries).unwrap_or_default();
         let site_lists: Vec<Vec<usize>> =

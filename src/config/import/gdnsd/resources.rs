@@ -43,8 +43,9 @@ pub(super) struct GdnsdResolver<'a> {
 }
 
 impl<'a> GdnsdResolver<'a> {
-    /// Creates a resolver for `root`, the parsed contents of the file `config`, and loads gdnsd's admin
-    /// state.
+    /// Creates the converter that turns the plugin resources of a gdnsd configuration into address groups and
+    /// client rules. `root` is the parsed contents of the file `config`. Also loads gdnsd's `admin_state`
+    /// file, which forces addresses up or down.
     pub(super) fn new(
         root: &'a SourceValue,
         config: &Path,
@@ -200,9 +201,9 @@ impl<'a> GdnsdResolver<'a> {
         Some(SiteRouting { sites: routing.sites, rules })
     }
 
-    /// Converts a datacenter's `value` that refers to another `geoip` or `metafo` resource into that
+    /// Converts a datacenter's `value` that refers to another gdnsd `geoip` or `metafo` resource into that
     /// resource's address groups and client rules. Returns `None` if it is no such reference, or if too many
-    /// references have been followed.
+    /// references (`depth`) have been followed. Clears `ecs` if a geoip map ignores client subnets.
     fn resolve_nested(
         &mut self,
         value: &SourceValue,

@@ -192,8 +192,8 @@ fn parse_node(number: usize, value: &SourceValue, diagnostics: &mut Vec<Diagnost
     target.map(|target| ImportedNode::from_hostname(name, target, value.span.clone()))
 }
 
-/// Parses a geo code such as `NA-US-CA` (continent, country, subdivision). Returns `None`, with a warning, if
-/// it is unknown.
+/// Parses an octoDNS geo code such as `NA-US-CA` (continent, country, subdivision) into a condition that
+/// matches the clients there. Returns `None`, with a warning, if it is unknown.
 fn parse_geo_code(geo: &SourceValue, diagnostics: &mut Vec<Diagnostic>) -> Option<ClientMatch> {
     let code = geo.as_str().unwrap_or_default();
     let mut parts = code.splitn(3, '-');

@@ -107,8 +107,8 @@ impl OctoDnsConfig<'_> {
         found
     }
 
-    /// Returns the zone names of an entry: its own name or, for `*`, all zones of its providers that have no
-    /// entry in `zones`.
+    /// Returns the zone names that `entry`, one of the `zones` in an octoDNS configuration, stands for: its
+    /// own key or, for `*`, all zones in its providers' directories that have no entry of their own.
     fn zone_names(
         &self,
         entry: &SourceEntry,

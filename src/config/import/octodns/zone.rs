@@ -137,7 +137,8 @@ pub(super) fn build_zone(
     Some(ImportedZone { origin, span: file_start, records, original: None, services })
 }
 
-/// Returns the records that octoDNS would publish.
+/// Returns the records in a zone's octoDNS YAML files that octoDNS would publish to its DNS providers. Warns
+/// about and skips records without a type, and earlier definitions of a repeated name.
 fn published_records<'v>(
     zone_files: &'v OctoDnsZoneFiles,
     diagnostics: &mut Vec<Diagnostic>,

@@ -51,7 +51,7 @@ pub(super) fn convert_condition(expr: &LuaExpr) -> Result<Vec<ClientMatch>, Stri
     if matches_none { Err(unknown()) } else { Ok(vec![clients]) }
 }
 
-/// Returns the number in `expr`, or all numbers in a table.
+/// Returns the value of a Lua number literal, or all numbers in a Lua table at any depth.
 fn collect_numbers(expr: &LuaExpr) -> Vec<u32> {
     match expr {
         LuaExpr::Number(number) => vec![*number as u32],
@@ -68,7 +68,8 @@ pub(super) fn intersect_alternatives(left: &[ClientMatch], right: &[ClientMatch]
     pairs.filter_map(|(first, second)| intersect_clients(first, second)).collect()
 }
 
-/// Returns a match for the clients in `nets`. A prefix length of 0 matches all clients.
+/// Parses `nets`, network prefixes from a PowerDNS LUA record, into a condition that matches the clients in
+/// any of them. A prefix length of 0 matches all clients. Fails if a prefix is invalid.
 pub(super) fn parse_networks(nets: &[&str]) -> Result<ClientMatch, String> {
     let prefix = |net: &&str| Prefix::parse(net).ok_or(format!("invalid network `{}`", format_value(net)));
     let prefixes: Vec<Prefix> = nets.iter().map(prefix).collect::<Result<_, _>>()?;

@@ -174,7 +174,9 @@ impl PdnsImporter<'_> {
         self.import_zone(source, &origin, None, Path::new(&format!("{}.jnl", source.path)), diagnostics)
     }
 
-    /// Parses a master file, applies its `journal`, and converts its LUA and ALIAS records into services.
+    /// Imports the BIND or PowerDNS master file `source` as the zone `origin`. Applies the pending changes in
+    /// its BIND `journal` file, and converts its LUA and ALIAS records into services (steered names).
+    /// `directory` is searched for `$INCLUDE` files. Returns `None` if the zone has no SOA.
     fn import_zone(
         &self,
         source: &Arc<SourceFile>,

@@ -64,8 +64,8 @@ impl Route53Converter<'_> {
         site.probes = self.convert_health_check(config, diagnostics).into_iter().collect();
     }
 
-    /// Converts a `HealthCheckConfig` into a probe. Returns `None`, with a warning, if its type is
-    /// unsupported.
+    /// Converts a Route 53 `HealthCheckConfig` into an imported health check. Returns `None`, with a warning,
+    /// if its type is unsupported.
     fn convert_health_check(
         &self,
         config: &SourceValue,

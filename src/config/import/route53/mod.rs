@@ -233,7 +233,9 @@ fn is_address_record(record: &SourceValue) -> bool {
     matches!(record_type, Some("A" | "AAAA")) || record_type == Some("CNAME") && has_routing_policy(record)
 }
 
-/// Adds records in `list-resource-record-sets` format to `zone`.
+/// Adds Route 53 `records`, in `list-resource-record-sets` format, to the `zone` being imported. Address
+/// records with a routing policy or alias become services (steered names). `references` holds the health
+/// checks and CIDR blocks that they may refer to.
 pub(super) fn add_record_sets(
     zone: &mut ImportedZoneBuilder,
     records: &[SourceValue],

@@ -15,7 +15,9 @@ use steerdns_core::steering::rules::ClientMatch;
 
 pub(super) const RECORD_TYPES: [&str; 1] = ["google_dns_record_set"];
 
-/// Adds a Cloud DNS record set to its zone.
+/// Adds a Google Cloud DNS record set from Terraform to the zone being imported. One that has a routing
+/// policy, or is a CNAME to one of the Azure `traffic_managers`, becomes a service (steered name) instead of
+/// static records.
 pub(super) fn import_record_set(
     record: RecordInZone<'_>,
     state: &TerraformState,

@@ -113,7 +113,8 @@ pub(super) fn merge_weighted_sites(
     merged
 }
 
-/// Scales weights to integers in the same ratio. Integers are unchanged, and only 0 becomes 0.
+/// Scales imported load balancing weights, which may be fractional, to integers in the same ratio. Whole
+/// numbers are unchanged if all weights are whole, and only 0 becomes 0.
 pub(super) fn to_integer_weights(weights: &[f64]) -> Vec<u32> {
     let max_weight = weights.iter().copied().fold(0.0, f64::max);
     let fits =
@@ -155,7 +156,8 @@ pub(super) fn set_header(http: &mut HttpCheck, name: &str, value: &str) {
     http.headers.push((name.into(), value.into()));
 }
 
-/// Sets the expected status codes from patterns such as `200`, `2xx` or `200-299`. Warns about anything else.
+/// Sets the HTTP status codes that the imported health check `http` accepts, from `patterns` such as `200`,
+/// `2xx` or `200-299`. If any pattern is invalid, warns at `context` and leaves the check unchanged.
 pub(super) fn set_expected_statuses(
     http: &mut HttpCheck,
     patterns: &[&str],

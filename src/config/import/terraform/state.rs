@@ -101,8 +101,8 @@ impl TerraformState {
         self.ids.get(&id.to_ascii_lowercase()).map(|index| &self.resources[*index])
     }
 
-    /// Returns the resource with the `id` that `referrer` refers to. If there is none, adds a warning whose
-    /// hint starts with `consequence`.
+    /// Returns the Terraform resource with the `id` that the value `referrer` refers to. If there is none,
+    /// adds a warning whose hint starts with `consequence`, such as `the alias is not imported`.
     pub(super) fn resolve_reference(
         &self,
         id: &str,
@@ -232,7 +232,8 @@ pub(super) fn json_elements(json: &Json) -> &[Json] {
     json.as_array().map(Vec::as_slice).unwrap_or_default()
 }
 
-/// Appends the instances of a module and its children, in `terraform show -json` format, to `found`.
+/// Appends to `found` the resource instances of a Terraform `module` and its child modules, given in
+/// `terraform show -json` format.
 fn collect_module_instances(module: &Json, found: &mut Vec<RawResourceInstance>) {
     let module_prefix = module["address"].as_str().map(|address| format!("{address}.")).unwrap_or_default();
     for resource in

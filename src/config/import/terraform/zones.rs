@@ -51,7 +51,8 @@ pub(super) fn parse_fqdn(raw: &str) -> Option<Name> {
 }
 
 impl<'s> TerraformZones<'s> {
-    /// Collects the zones in `state`, and infers those that `records` refer to but no file defines.
+    /// Collects the DNS zones that the Terraform `state` defines, and infers those that the record resources
+    /// in `records` refer to but no input file defines.
     pub(super) fn new(
         state: &'s TerraformState,
         records: &[&'s TerraformResource],
@@ -194,7 +195,8 @@ impl<'s> TerraformZones<'s> {
             .or_insert_with(|| ImportedZoneBuilder::new(origin.clone(), span.clone()))
     }
 
-    /// Returns a record's owner and its zone. Returns `None` if the record is skipped; a warning explains
+    /// Returns the owner name of a Terraform DNS record and the builder of the zone that it belongs to.
+    /// Returns `None` if the record is skipped, for example because its zone is unknown; a warning explains
     /// why.
     pub(super) fn resolve_record(
         &mut self,
@@ -237,7 +239,8 @@ impl<'s> TerraformZones<'s> {
         Some((owner, self.get_or_create(&origin, &value.span)))
     }
 
-    /// Builds all zones with their records.
+    /// Finishes the Terraform import by turning the records collected for each DNS zone into an imported
+    /// zone. Skips zones that cannot be built.
     pub(super) fn build_all(self, diagnostics: &mut Vec<Diagnostic>) -> Vec<ImportedZone> {
         self.builders.into_values().filter_map(|builder| builder.build(diagnostics)).collect()
     }

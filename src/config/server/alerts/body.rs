@@ -106,7 +106,8 @@ fn parse_body_text<'d>(value: &ConfigValue<'d>, diagnostics: &mut Vec<Diagnostic
     Some(text)
 }
 
-/// Builds the diagnostic for an invalid template in `value`. `names` lists the allowed placeholders.
+/// Builds the error for the setting `value`, an alert or webhook message template that failed to parse with
+/// `error`. `names` lists the allowed `{{…}}` placeholders, for the hint.
 pub(super) fn template_diagnostic(
     value: &ConfigValue<'_>,
     error: &TemplateError,

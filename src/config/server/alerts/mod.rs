@@ -68,7 +68,8 @@ pub(crate) fn parse_alerts(mut table: TableReader<'_>, diagnostics: &mut Vec<Dia
     RawAlertConfig { timing, database_age, measurements_age, runbook, receivers }
 }
 
-/// Parses `runbook`, a link template that may contain the alert placeholder. Reports an error and returns
+/// Parses the `runbook` setting: a template for the link to troubleshooting instructions that alert
+/// notifications include, with an optional placeholder for the alert's name. Reports an error and returns
 /// `None` if it is empty, too long or invalid.
 fn parse_runbook(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<RunbookLink> {
     let text = value.parse_non_empty_string(diagnostics)?;

@@ -49,8 +49,9 @@ pub fn resolve_alerts(
     }
 }
 
-/// Builds a delivery method, such as a webhook or email, reading the secret and certificate files that `raw`
-/// names. Returns `None` if a file is unusable.
+/// Builds the runtime settings for delivering a notification, such as by webhook or email, from the parsed
+/// settings `raw`. Reads the secret and certificate files that they name with `read_file`, and returns `None`
+/// if a file is unusable.
 pub(crate) fn resolve_delivery(
     raw: &RawDelivery,
     read_file: &dyn Fn(&Path) -> io::Result<Vec<u8>>,

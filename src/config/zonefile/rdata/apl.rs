@@ -45,7 +45,7 @@ fn encode_item(text: &str) -> Option<Vec<u8>> {
     Some(wire)
 }
 
-/// Returns whether `wire` is a valid sequence of APL items.
+/// Returns whether `wire` is valid RDATA for an APL record: a sequence of address prefix items (RFC 3123).
 pub(super) fn is_valid_apl(mut wire: &[u8]) -> bool {
     while !wire.is_empty() {
         let [_, _, _, len, rest @ ..] = wire else { return false };

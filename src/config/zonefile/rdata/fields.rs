@@ -26,7 +26,9 @@ pub(super) struct RdataCursor<'a> {
 }
 
 impl<'a> RdataCursor<'a> {
-    /// Creates a cursor over `tokens`, which follow the record type at `type_range`.
+    /// Creates a cursor over `tokens`, the RDATA fields of one record in the zone file `text`. `origin`, in
+    /// wire format, completes relative names, and `type_range` is the byte range of the record type that
+    /// precedes the fields.
     pub(super) fn new(
         text: &'a str,
         origin: &'a [u8],

@@ -5,7 +5,9 @@ use crate::zonefile::rdata::svcb;
 use crate::zonefile::rdata::types::{rdata_layout, type_mnemonic};
 use steerdns_core::dns::wire::name::Name;
 
-/// Returns a warning message and a hint if the uncompressed RDATA of a record in `zone` looks wrong.
+/// Returns a warning message and a hint if the uncompressed RDATA of a record in `zone` has a common mistake:
+/// a mailbox written as an email address, a digest of the wrong length, or SVCB parameters that leave no
+/// protocol.
 pub(crate) fn lint_rdata(rtype: u16, rdata: &[u8], zone: &Name) -> Option<(String, String)> {
     let mut offset = 0;
     for (_, field) in rdata_layout(rtype)? {
@@ -36,8 +38,8 @@ pub(crate) fn lint_rdata(rtype: u16, rdata: &[u8], zone: &Name) -> Option<(Strin
     None
 }
 
-/// Returns the domain names in uncompressed RDATA, each with its field name. Skips the root, which means
-/// "none", and mailboxes that [`lint_rdata`] warns about.
+/// Returns the domain names in uncompressed RDATA, each with the name of its field. Skips the root, which
+/// means "none", and mailboxes mistakenly written as email addresses, which [`lint_rdata`] warns about.
 pub(crate) fn embedded_names(rtype: u16, rdata: &[u8]) -> impl Iterator<Item = (&'static str, Name)> {
     let mut next = Some(0);
     let fields = rdata_layout(rtype).unwrap_or_default().iter().filter_map(move |(role, field)| {
@@ -57,8 +59,9 @@ pub(crate) fn embedded_names(rtype: u16, rdata: &[u8]) -> impl Iterator<Item = (
     fields.filter(|(_, name)| name.as_wire().len() > 1)
 }
 
-/// Returns a message and hint if a digest has the wrong length for its type, which suggests an incomplete
-/// copy.
+/// Returns a warning message and hint if the digest in an `rtype` record, such as DS, has the wrong length
+/// for its `digest_type`, which suggests an incomplete copy. `digest_types` lists the expected length in
+/// bytes of each known type.
 fn lint_digest_length(
     rtype: u16,
     digest_type: u8,

@@ -48,8 +48,9 @@ pub(super) fn is_valid_loc(wire: &[u8]) -> bool {
     }
 }
 
-/// Parses degrees, optional minutes and seconds, and one of `hemispheres` (the positive one first). Returns
-/// the wire value: thousandths of an arc second, offset by `ZERO_DEGREES`.
+/// Parses a LOC record's latitude or longitude: degrees up to `degrees_max`, optional minutes and seconds,
+/// and one of `hemispheres` (the positive one first). Returns the wire value: thousandths of an arc second,
+/// offset by `ZERO_DEGREES`.
 fn parse_angle(
     fields: &mut RdataCursor<'_>,
     field_name: &str,
@@ -115,7 +116,8 @@ fn parse_fixed_point(text: &str, places: usize) -> Option<i64> {
     format!("{integer}{fraction:0<places$}").parse().ok()
 }
 
-/// Encodes centimeters as a one-digit mantissa and a power of ten (RFC 1876 §2), rounding down.
+/// Encodes a LOC record's size or precision, given in centimeters, as a one-digit mantissa and a power of ten
+/// (RFC 1876 §2), rounding down. Returns `None` if it is out of range.
 fn encode_size(cm: i64) -> Option<u8> {
     if !(0..=SIZE_CM_MAX).contains(&cm) {
         return None;

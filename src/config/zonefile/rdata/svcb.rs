@@ -226,7 +226,8 @@ fn is_valid_param_value(key: u16, wire: &[u8]) -> bool {
     }
 }
 
-/// Returns whether `wire` is a list of one or more non-empty, length-prefixed strings.
+/// Returns whether `wire` is a valid value for the SVCB `alpn` parameter: one or more non-empty,
+/// length-prefixed protocol IDs.
 fn is_valid_alpn_list(mut wire: &[u8]) -> bool {
     let is_nonempty = !wire.is_empty();
     while let Some((&len, rest)) = wire.split_first() {

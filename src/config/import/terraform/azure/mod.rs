@@ -33,7 +33,9 @@ pub(super) const ENDPOINT_TYPES: [&str; 4] = [
     "azurerm_traffic_manager_endpoint",
 ];
 
-/// Adds an Azure DNS record set to its zone.
+/// Adds an Azure DNS record set from Terraform to the zone being imported. An alias gets the data of its
+/// target resource in `state`, or becomes a service (steered name) if the target is one of the
+/// `traffic_managers`.
 pub(super) fn import_record_set(
     record: RecordInZone<'_>,
     state: &TerraformState,

@@ -23,7 +23,8 @@ const RECORD_ATTRIBUTES: &str = "zone_id type ttl hostname content value data pr
 /// The TTL that Cloudflare uses for TTL 1 ("automatic").
 const AUTOMATIC_TTL_SECS: u32 = 300;
 
-/// Adds a Cloudflare record or load balancer to its zone.
+/// Adds a Cloudflare DNS record or load balancer from Terraform to the zone being imported. A load balancer
+/// becomes a service (steered name). Warns if Cloudflare proxies the name, which steerdns does not do.
 pub(super) fn import_resource(
     record: RecordInZone<'_>,
     state: &TerraformState,
