@@ -237,9 +237,12 @@ fn rank_for_route(
     Ok(ranking)
 }
 
-/// Returns `<key>.<parent>`, the name that `expose` creates for a cluster below its zone, or for a node below
-/// its cluster. For a CDN this name is a CNAME, because a CDN identifies customers by their own names, not by
-/// the one that it assigned. Returns `None` if the zone lacks the name; a wildcard match does not count.
+/// Returns `<key>.<parent>`, the host name that the `expose` setting creates for the cluster `key` below its
+/// zone, or for the node `key` below its cluster. Returns `None` if the zone lacks the name; a wildcard match
+/// does not count.
+///
+/// For a CDN this name is a CNAME, because a CDN identifies customers by their own names, not by the one that
+/// it assigned.
 fn exposed_subdomain(plan: &Plan, parent: &Name, key: &str) -> Option<Name> {
     let name = parent.prepend_label(key.as_bytes())?;
     let query_name = QueryName::from_wire(name.as_wire());
@@ -262,14 +265,15 @@ struct SwitchSchedule {
 }
 
 impl SwitchSchedule {
-    /// Returns how many seconds into `drain_time` this slot's video players switch clusters. Players are
-    /// divided into 64 slots that switch one after another.
+    /// Returns how many seconds after the start of a drain this group of video players switches clusters.
+    /// Players are hashed into 64 groups (slots) that switch one after another over `drain_time`.
     fn delay_secs(&self) -> f64 {
         self.drain_time.as_secs_f64() * f64::from(self.slot) / f64::from(SLOTS)
     }
 
-    /// Returns whether this slot's video players are due to have left the drained nodes that have these
-    /// `overrides`. Players are divided into 64 slots that leave one after another over `drain_time`.
+    /// Returns whether it is time for this group of video players to leave a drained node or cluster, given
+    /// the operator `overrides` of its nodes. Players are hashed into 64 groups (slots) that leave one after
+    /// another over `drain_time`.
     fn is_drain_due(&self, overrides: &[Option<EffectiveOverride>], now: Instant) -> bool {
         let drained = overrides.iter().flatten().filter(|effective| effective.kind == OverrideKind::Drain);
         // An override from the configuration has no known start time.

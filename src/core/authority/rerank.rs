@@ -337,8 +337,9 @@ struct CurrentCosts {
 }
 
 impl PenalizedList {
-    /// Reorders the cluster preference `list` after adding each cluster's path quality penalty to its
-    /// latency. `ranks` is scratch space with one entry per cluster.
+    /// Reorders `list`, a group of clients' clusters in order of preference, after adding `penalty_ms` (the
+    /// penalty for a degraded network path) to each cluster's latency. `ranks` is scratch space with one
+    /// entry per cluster.
     fn new(list: &RankedList, penalty_ms: impl Fn(ClusterId) -> f32, ranks: &mut [usize]) -> PenalizedList {
         let costs_ms = list.clusters.iter().zip(&list.costs_ms).take(RANKS_MAX);
         let costs_ms = costs_ms.map(|(id, cost)| cost + penalty_ms(*id)).collect();
@@ -355,9 +356,10 @@ impl PenalizedList {
 }
 
 impl CurrentCosts {
-    /// Translates a load balancer `row` from positions in the configured cluster preference list to positions
-    /// in its current, penalized order. A row holds the position at which each slot (one of 64 shares of the
-    /// clients) starts choosing. Returns `None` if every slot starts at the top.
+    /// Translates the load balancer's choices from positions in the configured cluster preference list to
+    /// positions in that list as reordered for degraded network paths. `row` holds, for each of the 64 hash
+    /// slots that clients are divided into, the position of the first cluster to try; `None` means position 0
+    /// for all, in the result too.
     fn translate_row(&self, row: Option<&StartRanks>) -> Option<Arc<StartRanks>> {
         let mut current_ranks = [0; RANKS_MAX];
         self.order
@@ -408,7 +410,7 @@ fn find_list_origins(
     origins
 }
 
-/// Returns the policy that all services of a group share.
+/// Returns the steering policy (the rules that map clients to clusters) that all services in `group` share.
 fn group_policy<'p>(plan: &'p Plan, group: &ServiceGroup) -> &'p Policy {
     let service = &plan.services[group.services[0].0 as usize];
     &plan.policies[usize::from(service.policy.0)]

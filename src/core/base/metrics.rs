@@ -92,7 +92,8 @@ macro_rules! counters {
         impl<T> std::ops::Index<$Counts> for [T; $Counts::LEN] {
             type Output = T;
 
-            /// Returns the array element that belongs to `counter`.
+            /// Returns the element for `counter` in an array that has one element per variant of a
+            /// macro-generated enum of metric counters.
             #[inline]
             fn index(&self, counter: $Counts) -> &T {
                 &self[counter as usize]
@@ -127,6 +128,7 @@ pub(crate) static DEFAULT_BOUNDS: [Duration; DEFAULT_BOUND_COUNT] = {
 };
 
 impl Default for Histogram {
+    /// Creates an empty histogram of durations with the default bucket bounds.
     fn default() -> Histogram {
         Histogram::new(&DEFAULT_BOUNDS)
     }
@@ -170,18 +172,21 @@ pub enum MetricValue {
 }
 
 impl From<u64> for MetricValue {
+    /// Wraps a count as an integer sample value, which keeps its full precision.
     fn from(value: u64) -> MetricValue {
         MetricValue::Integer(value)
     }
 }
 
 impl From<usize> for MetricValue {
+    /// Wraps a count as an integer sample value, which keeps its full precision.
     fn from(value: usize) -> MetricValue {
         MetricValue::Integer(value as u64)
     }
 }
 
 impl From<f64> for MetricValue {
+    /// Wraps a measurement as a floating-point sample value.
     fn from(value: f64) -> MetricValue {
         MetricValue::Float(value)
     }

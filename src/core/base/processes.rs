@@ -21,7 +21,8 @@ pub fn effective_home_dir() -> Option<PathBuf> {
 pub struct ProcessGroupGuard(Option<Pid>);
 
 impl ProcessGroupGuard {
-    /// Creates a guard from the process ID of a command that was started as a group leader.
+    /// Creates a guard that kills a command's entire process group when dropped. `pid` is the command's
+    /// process ID, which must lead the group; with `None`, the guard does nothing.
     pub fn from_leader(pid: Option<u32>) -> ProcessGroupGuard {
         ProcessGroupGuard(pid.and_then(|id| i32::try_from(id).ok()).map(Pid::from_raw))
     }

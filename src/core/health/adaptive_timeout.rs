@@ -47,7 +47,8 @@ impl AdaptiveTimeout {
         sorted.get(sorted.len().saturating_sub(1) / 3).copied()
     }
 
-    /// Returns the timeout for a probe: at most `max_timeout`, and exactly that before the first success.
+    /// Returns the timeout for a health probe: four times the typical duration of recent successful probes,
+    /// at least 750 ms, but never more than `max_timeout`. Returns `max_timeout` before the first success.
     pub(crate) fn probe_timeout(&self, max_timeout: Duration) -> Duration {
         let adaptive =
             self.typical_duration().map(|time| (time.saturating_mul(TIMEOUT_FACTOR)).max(MIN_TIMEOUT));

@@ -77,7 +77,8 @@ impl PathBaseline {
         }
     }
 
-    /// Counts a probe toward the network path's normal loss rate. `was_lost` is whether it lost a packet.
+    /// Counts a health probe toward the normal (long-term) loss rate of the network path to the probed
+    /// address. `was_lost` is whether it lost a packet.
     pub(super) fn record_probe(&mut self, was_lost: bool, now_secs: i32) {
         self.rotate_bucket(now_secs);
         self.probes += 1;

@@ -56,7 +56,8 @@ pub struct HealthCheck {
 }
 
 impl HealthCheck {
-    /// Creates a check with the default timing and thresholds.
+    /// Creates a health check named `key` that probes `port` with the protocol `kind`, using the default
+    /// timing and thresholds.
     pub fn new(key: &str, kind: CheckKind, port: u16) -> HealthCheck {
         HealthCheck {
             key: key.into(),
@@ -72,8 +73,8 @@ impl HealthCheck {
         }
     }
 
-    /// Returns the total timeout of a probe that connected within `base_timeout`. For kinds that then send a
-    /// request, this is 1.6 times `base_timeout`, capped at the check's timeout.
+    /// Returns the total timeout of a health probe that connected within `base_timeout`. For protocols that
+    /// then send a request, such as HTTP, this is 1.6 times `base_timeout`, capped at the check's timeout.
     ///
     /// The extra time keeps busy nodes up during a traffic spike: if they went down, their clients would
     /// overload the next nodes. With a larger factor, a hung process would stay in DNS responses for over 3
@@ -178,8 +179,9 @@ impl CheckKind {
         }
     }
 
-    /// Returns the kind's name in the configuration, alerts and the state directory. In the configuration,
-    /// `several` is written as `all`, `any` or `at-least`.
+    /// Returns the name of this health check type, such as `http` or `icmp`, as used in the configuration,
+    /// alerts and the state directory. A composite check is called `several`, which the configuration writes
+    /// as `all`, `any` or `at-least`.
     pub fn as_str(&self) -> &'static str {
         match self {
             CheckKind::Tcp => "tcp",
@@ -202,7 +204,8 @@ impl CheckKind {
         }
     }
 
-    /// Returns whether a probe first connects and then waits for a response.
+    /// Returns whether a health probe of this type first connects and then waits for an application-level
+    /// response, as HTTP, TLS and RTMP probes do, unlike plain TCP, DNS or ICMP probes.
     pub(super) fn is_session_based(&self) -> bool {
         match self {
             CheckKind::Http(_)

@@ -41,7 +41,8 @@ pub struct ClockSkewDetector {
 }
 
 impl ClockSkewDetector {
-    /// Creates a detector for a server that started at `started_at`.
+    /// Creates a detector that checks this machine's clock against the clocks of probed nodes and the
+    /// timestamps of files from previous runs. `started_at` is when the server started.
     pub fn new(started_at: Instant) -> ClockSkewDetector {
         ClockSkewDetector {
             node_offsets: HashMap::new(),
@@ -51,7 +52,8 @@ impl ClockSkewDetector {
         }
     }
 
-    /// Records the Unix time of the newest file written by a previous run. Call this at startup.
+    /// Records the Unix time of the newest file written by a previous run, as a lower bound for the true
+    /// time, to detect a clock that is behind. Call this at startup.
     pub fn set_newest_file_time(&mut self, newest: Duration, now: Instant) {
         (self.min_start_time, self.started_at) = (newest, now);
     }
@@ -72,10 +74,10 @@ impl ClockSkewDetector {
         if is_skewed { behind } else { Duration::ZERO }
     }
 
-    /// Returns whether this machine's clock, which shows `unix_time`, could be wrong and `file_time`, the
-    /// later timestamp of one of this server's files, could be the true time. A clock that was briefly ahead
-    /// also leaves such files behind, so they are trusted only shortly after startup, and only until the
-    /// clock is set or probed nodes confirm it.
+    /// Returns whether to believe `file_time`, the timestamp of one of this server's files, over this
+    /// machine's clock, which shows the earlier `unix_time`. A clock that was briefly ahead also leaves files
+    /// with future timestamps, so they are believed only shortly after startup, and only until the clock is
+    /// set or the clocks of probed nodes confirm it.
     pub fn is_plausible_time(&mut self, file_time: Duration, now: Instant, unix_time: Duration) -> bool {
         let is_possible =
             unix_time < EARLIEST_PLAUSIBLE_TIME || file_time.saturating_sub(unix_time) <= MAX_FILE_LEAD;

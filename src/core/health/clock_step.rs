@@ -25,7 +25,8 @@ pub enum ClockStep {
 }
 
 impl WallClock {
-    /// Creates a mapping in which the wall clock shows `unix_time` at `now`.
+    /// Creates a converter between monotonic instants and Unix time, given that the wall clock shows
+    /// `unix_time` at `now`.
     pub fn new(now: Instant, unix_time: Duration) -> WallClock {
         WallClock { anchor: now, unix_time }
     }

@@ -86,8 +86,9 @@ struct PoolFailbackState {
 }
 
 impl PoolFailbackState {
-    /// Returns what other nameservers are told about this pool (a cluster's nodes in one address family under
-    /// one check): how often operators have returned it to rotation, and whether it has failed since.
+    /// Returns the manual failback state to send to the other nameservers for this pool (a cluster's nodes in
+    /// one address family under one health check): how often operators have returned it to rotation, and
+    /// whether it has failed since.
     fn fleet_record(&self) -> FailbackRecord {
         FailbackRecord {
             round: self.round,

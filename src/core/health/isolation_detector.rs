@@ -77,7 +77,8 @@ pub struct TargetFraction {
 }
 
 impl TargetFraction {
-    /// Returns whether the counted probe targets make up more than `threshold` (0 to 1) of the total.
+    /// Returns whether this count of probed addresses, such as the failing ones, is more than `threshold` (0
+    /// to 1) of the total.
     pub(crate) fn exceeds(self, threshold: f64) -> bool {
         self.count as f64 > threshold * self.total as f64
     }

@@ -70,7 +70,8 @@ impl RuntimeOverride {
         OverrideIdentity { target: &self.target, is_fleet_wide: self.stamp.is_some(), start_unix_ms }
     }
 
-    /// Returns when the override started, or will start.
+    /// Returns when this operator override (a forced node state) took effect or, if it is scheduled for
+    /// later, when it will.
     pub fn start_time(&self) -> Instant {
         self.scheduled_start.map_or(self.since, |scheduled_start| scheduled_start.instant)
     }
@@ -87,7 +88,7 @@ impl RuntimeOverride {
         ))
     }
 
-    /// Returns whether the override has expired.
+    /// Returns whether this operator override (a forced node state) has an end time and `now` has reached it.
     fn is_expired(&self, now: Instant) -> bool {
         self.until.is_some_and(|until| until <= now)
     }
@@ -174,8 +175,8 @@ impl OverrideStore {
         self.current.insert(index, entry);
     }
 
-    /// Starts scheduled overrides that are due and removes expired ones. Appends an event for each override
-    /// that started, expired, or will expire soon.
+    /// Starts the scheduled operator overrides (forced node states) that are due at `now`, and removes
+    /// expired ones. Appends an event for each override that started, expired, or will expire soon.
     pub fn advance_time(&mut self, now: Instant, events: &mut Vec<OverrideEvent>) {
         self.expired.retain(|runtime| {
             runtime.until.is_some_and(|until| now.saturating_duration_since(until) < EXPIRED_RETENTION)

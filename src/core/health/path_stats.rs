@@ -163,8 +163,8 @@ impl PathStats {
         self.baseline.record_latency(ms, now_secs);
     }
 
-    /// Counts a lost probe toward the path's loss rate, but only if it is the first since the last successful
-    /// probe. Returns whether it was counted.
+    /// Counts a lost health probe toward the network path's loss rate, but only if it is the first since the
+    /// last successful probe. Returns whether it was counted.
     fn record_loss(&mut self, now_secs: i32) -> bool {
         let is_first = !std::mem::replace(&mut self.lost_since_success, true);
         if is_first {

@@ -187,7 +187,8 @@ impl ProbeTimer {
         }
     }
 
-    /// Extends the deadline of a probe in flight by `stall`, the time for which this server was stalled.
+    /// Extends the deadline of the running health probe numbered `probe` by `stall`, the time for which this
+    /// server itself was paused, so that the pause does not count against the probed address.
     pub(crate) fn extend_deadline(&mut self, probe: u64, stall: Duration) {
         if let Some(running) = self.in_flight.iter_mut().find(|running| running.probe == probe) {
             // After a long stall the target may have dropped the session, so a missing response does not make
@@ -419,9 +420,9 @@ impl ProbeTimer {
         REPROBE_INTERVAL.min(self.check.interval)
     }
 
-    /// Returns the timeout of a probe that starts now. While the target is down, this is the check's full
-    /// timeout: one fast response, perhaps from a cache, must not shorten the timeout for slower responses
-    /// after it.
+    /// Returns the timeout of a health probe that starts now, normally derived from recent probe durations.
+    /// While the probed address is down, this is the check's full timeout: one fast response, perhaps from a
+    /// cache, must not shorten the timeout for slower responses after it.
     fn probe_timeout(&self) -> Duration {
         match self.tracker.raw_verdict().verdict {
             Verdict::Down => self.check.timeout,

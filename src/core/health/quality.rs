@@ -80,7 +80,8 @@ impl QualityMonitor {
         QualityMonitor { epoch: now, targets: HashMap::new(), pushed_loads: HashMap::new() }
     }
 
-    /// Records a probe result, if the target's check measures the network path.
+    /// Adds a health probe's result to the latency and loss statistics of the probed address. Ignores checks
+    /// whose duration does not reflect the network path, such as those that run a command.
     pub fn record_result(&mut self, target_result: &TargetResult) {
         let (spec, timed) = (&target_result.spec, &target_result.timed);
         if !spec.check.kind.measures_path() {
@@ -90,15 +91,16 @@ impl QualityMonitor {
         self.measurements_mut(spec).path.record_result(timed, spec.check.timeout, now_secs);
     }
 
-    /// Records the load that a node reported in response to the probe `spec`. Ignores all other details, such
-    /// as certificate expiry.
+    /// Records the load (fraction of capacity in use) that a node reported in response to the health probe
+    /// `spec`. Ignores any other kind of `detail`, such as certificate expiry.
     pub fn record_detail(&mut self, spec: &Arc<ProbeSpec>, detail: &ProbeDetail, now: Instant) {
         if let ProbeDetail::Load { used } = detail {
             self.measurements_mut(spec).load = Some((*used, now));
         }
     }
 
-    /// Records a load that a node pushed. The caller must check that the node exists: loads of unknown nodes
+    /// Records the load that `node` of `cluster` sent on its own, without being probed; `used` is the
+    /// fraction of its capacity in use. The caller must check that the node exists: loads of unknown nodes
     /// would accumulate until the next [`QualityMonitor::retain_targets`].
     pub fn record_pushed_load(&mut self, cluster: Arc<str>, node: Arc<str>, used: f64, now: Instant) {
         self.pushed_loads.insert((cluster, node), (used, now));
@@ -121,11 +123,11 @@ impl QualityMonitor {
         self.pushed_loads = nodes.collect();
     }
 
-    /// Returns the recent path statistics of all targets that are up. [`compute_path_quality`] evaluates
-    /// them, which takes longer.
+    /// Returns the recent network latency and loss of each probed address that is up according to `verdict`.
+    /// [`compute_path_quality`] evaluates them, which takes longer.
     ///
-    /// Suspect targets are omitted until their verdict is resolved. The recent data of down targets is
-    /// discarded, so they are measured from scratch once they are up.
+    /// Addresses with an unconfirmed failure are omitted until it is resolved. The recent data of down
+    /// addresses is discarded, so they are measured from scratch once they are up.
     pub fn collect_recent_stats(
         &mut self,
         verdict: impl Fn(&TargetKey) -> Verdict,
@@ -239,7 +241,8 @@ impl QualityMonitor {
 }
 
 impl TargetMeasurements {
-    /// Starts measuring the target of `spec`, with no path samples and no load report.
+    /// Creates the empty measurements (network latency, packet loss and reported load) for the address that
+    /// the health probe `spec` checks.
     fn new(spec: &Arc<ProbeSpec>) -> TargetMeasurements {
         TargetMeasurements { spec: spec.clone(), path: PathStats::default(), load: None }
     }

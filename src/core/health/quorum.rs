@@ -89,7 +89,8 @@ impl TargetVote {
         self.drain_flag && self.status == VoteStatus::HeldDown
     }
 
-    /// Encodes the vote as one letter, in upper case if the drain flag is set.
+    /// Encodes this nameserver's vote on an address's health as one letter: `u` (up), `d` (down), `h` (held
+    /// down) or `n` (no vote). It is in upper case if the node has asked for no new clients.
     fn to_letter(self) -> char {
         let letter = match self.status {
             VoteStatus::Abstain => 'n',

@@ -56,12 +56,13 @@ impl SegmentWindow {
         (start < end).then(|| self.hashes_between(start, end) == other.hashes_between(start, end))
     }
 
-    /// Returns the media sequence number of the oldest stored segment.
+    /// Returns the media sequence number of the oldest HLS segment in this record of a playlist.
     fn first_sequence(&self) -> u64 {
         self.next_sequence.saturating_sub(self.hashes.len() as u64)
     }
 
-    /// Returns the hashes for the media sequence numbers `start..end`, which must be within the window.
+    /// Returns the hashes that identify the HLS segments with the media sequence numbers `start..end`, all of
+    /// which must be in this record of a playlist.
     fn hashes_between(&self, start: u64, end: u64) -> &[u64] {
         let first = self.first_sequence();
         &self.hashes[(start - first) as usize..(end - first) as usize]

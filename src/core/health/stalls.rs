@@ -49,7 +49,8 @@ impl StallDetector {
         self.last_heartbeat = Some(now);
     }
 
-    /// Suspends stall detection until the next call of [`StallDetector::record_heartbeat`].
+    /// Stops counting gaps between heartbeats as stalls (pauses of this process) until the next call of
+    /// [`StallDetector::record_heartbeat`]. Call this when no probes are in flight.
     pub fn suspend(&mut self) {
         self.last_heartbeat = None;
     }
@@ -61,9 +62,9 @@ impl StallDetector {
         self.total
     }
 
-    /// Returns whether a stall since `started` may have caused a probe's failure. Short stalls cannot,
-    /// however many there were, because they extend the probe's deadline. So a machine that always runs
-    /// slightly late still detects failures.
+    /// Returns whether a stall (a pause of this process) may have caused the failure of a health probe that
+    /// began at `started`. Short stalls cannot, however many there were, because they extend the probe's
+    /// deadline. So a machine that always runs slightly late still detects failures.
     pub fn may_have_caused(&mut self, failure: ProbeFailureKind, started: Instant, now: Instant) -> bool {
         self.record_gap(now);
         let min_length = match failure {

@@ -177,13 +177,13 @@ impl VerdictTracker {
         if is_held && self.is_passing() { Verdict::Down } else { self.raw.verdict }
     }
 
-    /// Returns since when the target has been failing too many probes while passing others. Returns `None` if
-    /// it is not, or if it would be down anyway.
+    /// Returns since when the address has been failing too many health probes while passing others. Returns
+    /// `None` if it is not, or if it would be down anyway.
     pub(crate) fn partially_failing_since(&self) -> Option<Instant> {
         self.partial_failures.failing_since().filter(|_| self.is_passing())
     }
 
-    /// Returns whether the target passes some probes but fails most. See
+    /// Returns whether the address passes some health probes but fails most. See
     /// [`PartialFailureTracker::is_mostly_failing`].
     pub(crate) fn is_mostly_failing(&self) -> bool {
         self.partial_failures.is_mostly_failing() && self.is_passing()
@@ -201,13 +201,13 @@ impl VerdictTracker {
         self.stable_since
     }
 
-    /// Returns when the target recovered from down. Returns `None` if it was not down before, or if that
-    /// failure was attributed to the local network.
+    /// Returns when the address went from down to up. Returns `None` if it was not down before, or if that
+    /// failure was attributed to this server's own network.
     pub(crate) fn recovered_at(&self) -> Option<Instant> {
         self.recovered_at
     }
 
-    /// Returns when the target went down, if it was up before.
+    /// Returns when health probes marked the address down, or `None` unless it is down and was up before.
     pub(crate) fn went_down_at(&self) -> Option<Instant> {
         self.is_down_after_up.then_some(self.stable_since)
     }
@@ -218,8 +218,8 @@ impl VerdictTracker {
         (self.flaps, self.hold.map(|hold| hold.until))
     }
 
-    /// Returns whether the verdict was restored after a restart and is unconfirmed: no probe has succeeded
-    /// since, and too few have failed to mark the target down.
+    /// Returns whether the address's health verdict was restored after a restart and is unconfirmed: no probe
+    /// has succeeded since, and too few have failed to mark it down.
     pub(crate) fn is_unconfirmed(&self) -> bool {
         self.is_unconfirmed
     }
@@ -276,7 +276,8 @@ impl VerdictTracker {
         self.flaps -= u32::from(was_held && self.flaps > 0);
     }
 
-    /// Marks a down target up again, because the probes that failed never left this server.
+    /// Marks an address that is down as up again, because the health probes that failed never left this
+    /// server.
     pub(crate) fn revert_failure(&mut self, now: Instant) {
         if self.raw.verdict == Verdict::Down {
             self.mark_local_fault();
@@ -293,7 +294,7 @@ impl VerdictTracker {
         }
     }
 
-    /// Returns how many more consecutive failures would mark the target down; at least 1.
+    /// Returns how many more consecutive failed probes would mark the address down; at least 1.
     pub(crate) fn failures_until_down(&self, check: &HealthCheck) -> u32 {
         match self.raw.verdict {
             Verdict::Unknown | Verdict::Down => 1,
@@ -353,7 +354,9 @@ impl VerdictTracker {
         }
     }
 
-    /// Applies a successful probe that ended at `now`, and ends a hold-down that has elapsed.
+    /// Updates the address's health verdict for a successful probe that ended at `now`: a down address
+    /// becomes up after `rise` consecutive successes, any other at once. Also ends an elapsed hold-down (the
+    /// minimum time that a flapping address stays down).
     fn handle_success(&mut self, now: Instant, check: &HealthCheck) {
         match self.raw.verdict {
             Verdict::Up => self.opposing_streak = 0,
@@ -400,7 +403,8 @@ impl VerdictTracker {
         };
     }
 
-    /// Applies a failed probe: marks the target suspect, or down after `fall` consecutive failures.
+    /// Updates the address's health verdict for a failed probe. An address that was up becomes suspect
+    /// (failing, but not yet declared down), or down after `fall` consecutive failures.
     fn handle_failure(&mut self, cause: &FailureCause, timed: &TimedProbeResult, check: &HealthCheck) {
         self.raw.cause = Some(cause.clone());
         match self.raw.verdict {

@@ -146,9 +146,9 @@ impl HealthTable {
         table
     }
 
-    /// Returns the best verdict on each address under any check, for use by targets whose check is new. A
-    /// wrong "up" is corrected quickly, whereas a reload that changes a check or the probed addresses must
-    /// not make a whole cluster's health uncertain.
+    /// Returns the best health verdict (up over down) on each address under any check, to stand in after a
+    /// reload until a new check has results. A wrong "up" is corrected quickly, whereas a reload that changes
+    /// a check or the probed addresses must not make a whole cluster's health uncertain.
     fn best_verdict_by_address(&self) -> HashMap<IpAddr, Verdict> {
         let mut verdicts = HashMap::new();
         for entry in &self.entries {
@@ -201,7 +201,8 @@ impl HealthTable {
         self.entry(id).status.tracker.dated_verdict()
     }
 
-    /// Returns the expiry of the certificate that a target last presented, if any.
+    /// Returns the expiry of the TLS certificate that the probed address `id` last presented to a health
+    /// probe, if any.
     pub(crate) fn certificate(&self, id: TargetId) -> Option<CertificateExpiry> {
         self.entry(id).certificate
     }
@@ -314,7 +315,8 @@ impl HealthTable {
         SavedTargetStatus(target, std::mem::replace(&mut entry.status, simulated), entry.fleet_verdict.take())
     }
 
-    /// Undoes [`HealthTable::simulate_verdict`].
+    /// Restores the health status that a probed address had before [`HealthTable::simulate_verdict`] replaced
+    /// it.
     pub(crate) fn undo_simulation(
         &mut self,
         SavedTargetStatus(target, before, fleet_verdict): SavedTargetStatus,
@@ -444,7 +446,8 @@ impl HealthTable {
         (entry.self_report != before).then_some((id, CertificateChange::Other))
     }
 
-    /// Returns the verdicts on all targets that were ever probed, for the state file.
+    /// Returns the health verdicts of all addresses that were ever probed, in the form that the state file
+    /// keeps across a restart.
     pub fn to_stored(&self, now: Instant) -> Vec<StoredVerdict> {
         self.entries.iter().filter_map(|entry| entry.status.to_stored(&entry.target.spec, now)).collect()
     }

@@ -66,6 +66,7 @@ struct ClusterProbeMetrics {
 }
 
 impl Default for ClusterProbeMetrics {
+    /// Creates zeroed probe counters and an empty histogram of probe durations.
     fn default() -> ClusterProbeMetrics {
         let (probes, transitions) = Default::default();
         ClusterProbeMetrics { probes, durations: Histogram::new(&DURATION_BUCKETS), transitions }
@@ -73,6 +74,7 @@ impl Default for ClusterProbeMetrics {
 }
 
 impl Default for HealthStats {
+    /// Creates empty health probe metrics.
     fn default() -> HealthStats {
         HealthStats {
             clusters: Mutex::default(),
@@ -91,7 +93,7 @@ impl HealthStats {
         *lock_ignore_poison(&self.detection_deadlines) = deadlines;
     }
 
-    /// Counts a probe result.
+    /// Counts a health probe's outcome in its cluster's metrics, and records its duration if it succeeded.
     pub fn record_result(&self, target_result: &TargetResult) {
         let metrics = self.cluster_metrics(&target_result.spec.key.cluster);
         let index = match target_result.timed.result {
@@ -144,7 +146,8 @@ impl HealthStats {
         }
     }
 
-    /// Writes the metrics in the Prometheus text format.
+    /// Writes the health probe metrics, such as probe counts and durations by cluster, in the Prometheus text
+    /// format.
     pub fn write_metrics(&self, exposition: &mut Exposition) {
         let clusters = lock_ignore_poison(&self.clusters).clone();
         let help = "Total number of probe results, by outcome. `late` means that the probe is slow but still \
@@ -190,7 +193,7 @@ impl HealthStats {
             .add_sample(&[], self.deadlines_missed.count());
     }
 
-    /// Returns a cluster's metrics, creating them on first use.
+    /// Returns the health probe metrics of the cluster named `key`, creating them on first use.
     fn cluster_metrics(&self, key: &Arc<str>) -> Arc<ClusterProbeMetrics> {
         let mut clusters = lock_ignore_poison(&self.clusters);
         match clusters.get(key) {

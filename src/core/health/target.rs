@@ -53,7 +53,8 @@ pub struct NamedHost {
 }
 
 impl NamedHost {
-    /// Returns whether `ip`, an address that the name resolved to, may be probed.
+    /// Returns whether health probes may be sent to `ip`, an address that this host name resolved to. If the
+    /// name came from a dynamic update, a non-public address must be in one of the allowed private networks.
     pub fn may_probe(&self, ip: IpAddr) -> bool {
         let ip = ip.to_canonical();
         let is_listed = |networks: &Arc<[Prefix]>| networks.iter().any(|network| network.contains(ip));
@@ -100,12 +101,12 @@ impl ProbeSpec {
             && self.named_host == other.named_host
     }
 
-    /// Formats the target's address, or the host name by which clients reach it.
+    /// Formats the node's IP address as used in DNS responses, or its host name if clients reach it by name.
     pub fn format_address(&self) -> String {
         self.named_host.as_ref().map_or_else(|| self.key.address.to_string(), |host| host.name.to_string())
     }
 
-    /// Formats where the target is probed: an address and port, or a host name and port.
+    /// Formats the destination of the health probes: an IP address and port, or a host name and port.
     pub fn format_probe_endpoint(&self) -> String {
         let format_named = |host: &Arc<NamedHost>| {
             format!("{}:{}", host.name.to_string().trim_end_matches('.'), self.probe_addr.port())

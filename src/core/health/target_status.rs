@@ -57,7 +57,7 @@ pub struct StoredVerdict {
 }
 
 impl TargetVerdict {
-    /// Returns the status of a target that was never probed.
+    /// Returns the health status of an address that was never probed.
     pub fn unknown(now: Instant) -> TargetVerdict {
         TargetVerdict::from_tracker(VerdictTracker::unknown(now))
     }
@@ -133,9 +133,10 @@ impl TargetVerdict {
 }
 
 impl StoredVerdict {
-    /// Restores a stored verdict. Returns `None` if its last probe result is older than [`MAX_VERDICT_AGE`].
-    /// Like any verdict, it changes only after `rise` or `fall` results, but responses treat it as
-    /// unconfirmed until a probe confirms it. See [`VerdictTracker::is_unconfirmed`].
+    /// Restores an address's health verdict from the state file. Returns `None` if its last probe result is
+    /// older than [`MAX_VERDICT_AGE`]. Like any verdict, it changes only after `rise` successes or `fall`
+    /// failures, but responses treat it as unconfirmed until a probe confirms it. See
+    /// [`VerdictTracker::is_unconfirmed`].
     pub(crate) fn to_target_verdict(&self, now: Instant) -> Option<TargetVerdict> {
         if self.last_result_age > MAX_VERDICT_AGE {
             return None;

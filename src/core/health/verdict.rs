@@ -24,7 +24,8 @@ pub enum Verdict {
 }
 
 impl Verdict {
-    /// Returns the verdict's name in files, logs, metrics and responses.
+    /// Returns the name of this health verdict in files, logs, metrics and responses: `up`, `suspect`, `down`
+    /// or `unknown`.
     pub fn as_str(self) -> &'static str {
         match self {
             Verdict::Up => "up",
@@ -47,12 +48,12 @@ pub struct DatedVerdict {
 }
 
 impl DatedVerdict {
-    /// Returns the failure that keeps the target from being up, or `None` if it is up.
+    /// Returns the health probe failure that keeps the address from being up, or `None` if it is up.
     pub fn current_cause(&self) -> Option<&FailureCause> {
         self.cause.as_ref().filter(|_| self.verdict != Verdict::Up)
     }
 
-    /// Returns whether the target fails too many of its probes while passing others.
+    /// Returns whether the address fails too many of its health probes while passing others.
     pub(crate) fn is_partially_failing(&self) -> bool {
         self.current_cause().is_some_and(|cause| cause.layer == PARTIAL_LAYER)
     }

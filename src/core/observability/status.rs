@@ -294,7 +294,8 @@ impl ServerStatus {
         (!self.fleet.is_null()).then(|| FleetStatus::deserialize(&self.fleet).unwrap_or_default())
     }
 
-    /// Returns the first line shown for a server: whether viewers are served, and the most severe problem.
+    /// Returns the first line of a server's status output: whether end users are being served, and the most
+    /// severe problem.
     pub fn one_line_summary(&self) -> String {
         match self.account.one_line_summary() {
             line if line.is_empty() => {

@@ -109,7 +109,8 @@ impl ChoiceReason {
         ChoiceReason::Fallback,
     ];
 
-    /// Returns the reason's name in `explain`, metrics and logs.
+    /// Returns the keyword for why a cluster was chosen for a client, such as `first`, `load` or `fallback`,
+    /// as shown in `explain`, metrics and logs.
     pub fn name(self) -> &'static str {
         match self {
             ChoiceReason::First => "first",

@@ -162,9 +162,9 @@ impl<'a> ClientProfiles<'a> {
         })
     }
 
-    /// Computes a cluster preference list for each client profile. `granularity` says how alike two profiles'
-    /// best clusters must be for them to share a list. Returns `None` if that needs more than `max_lists`
-    /// lists.
+    /// Computes a cluster preference list for each kind of client (a combination of location and matching
+    /// policy prefixes). `granularity` says how alike two kinds' best clusters must be for them to share a
+    /// list. Returns `None` if that needs more than `max_lists` lists.
     fn rank_at_granularity(
         &self,
         ranker: &ClusterRanker<'_>,
@@ -301,8 +301,9 @@ impl RankedListsBuilder {
         }
     }
 
-    /// Returns the index of the cluster preference list that the clients of `class` share. If the class is
-    /// new, creates the list with the clusters that `order` returns.
+    /// Returns the index of the cluster preference list for `class`, a set of clients that rank the clusters
+    /// similarly enough to share one list. If the class is new, creates the list with the clusters that
+    /// `order` returns.
     fn get_or_create_list(&mut self, class: &ClientClass, order: impl FnOnce() -> Vec<usize>) -> u32 {
         if let Some(&list) = self.classes.get(class) {
             return list;
@@ -315,8 +316,8 @@ impl RankedListsBuilder {
         list
     }
 
-    /// Merges in the preference lists and cost sums of `other`, which was built from the next batch of client
-    /// profiles.
+    /// Merges in the cluster preference lists and latency cost sums of `other`, which was built from the next
+    /// batch of clients (combinations of location and matching policy prefixes).
     fn append(&mut self, other: RankedListsBuilder) {
         let lists: Vec<u32> = other
             .sums

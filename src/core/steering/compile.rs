@@ -84,8 +84,9 @@ pub struct LongPrefix {
 }
 
 impl PolicyMap {
-    /// Creates a map that sends all clients to `cluster`. `spread` gives the widest networks whose clients
-    /// share a hash slot, and so get the same nodes. `prefix_map` must be [`PrefixMap::new_zeroed`].
+    /// Creates a client-to-cluster map that sends all clients to `cluster`. `spread` gives the size of the
+    /// widest networks whose clients hash alike, and so get the same nodes. `prefix_map` must be
+    /// [`PrefixMap::new_zeroed`].
     pub fn single_cluster(cluster: ClusterId, spread: SpreadPrefixLen, prefix_map: &PrefixMap) -> PolicyMap {
         let list = RankedList { clusters: [cluster].into(), costs_ms: [0.0].into(), ..RankedList::default() };
         let (v4, v6, exact) = (prefix_map.clone(), prefix_map.clone(), ExactLists::default());
@@ -145,7 +146,7 @@ impl PolicyMap {
         self.vantages.get(list as usize).copied().filter(|vantage| *vantage != NO_VANTAGE)
     }
 
-    /// Returns the memory used by the prefix maps and lists, in bytes.
+    /// Returns the bytes of memory used by this map's address lookup tables and cluster preference lists.
     pub fn memory_bytes(&self) -> usize {
         let list_bytes = |list_bytes: &RankedList| {
             size_of::<RankedList>() + size_of_val(&*list_bytes.clusters) + size_of_val(&*list_bytes.costs_ms)

@@ -124,7 +124,8 @@ pub fn to_shareable(map: &PolicyMap, candidates: &[ClusterId]) -> PolicyMap {
     })
 }
 
-/// Returns a copy of the map with every cluster ID replaced by `new_id(id)`.
+/// Returns a copy of a map from client address to cluster preference list, with every cluster ID replaced by
+/// `new_id(id)`.
 fn remap_clusters(map: &PolicyMap, new_id: impl Fn(ClusterId) -> ClusterId) -> PolicyMap {
     let remap_list = |remap_list: &RankedList| RankedList {
         clusters: remap_list.clusters.iter().map(|id| new_id(*id)).collect(),

@@ -97,7 +97,8 @@ impl NodeAssignment {
             .unwrap_or_else(|| Arc::new(NodeAssignment::from_members(members, fingerprint)))
     }
 
-    /// Returns the hash of the nodes, addresses and weights that the assignment was computed from.
+    /// Returns the hash of the nodes, addresses and weights from which this assignment of clients to a
+    /// cluster's addresses was computed. It shows whether the assignment can be reused.
     pub fn fingerprint(&self) -> u128 {
         self.fingerprint
     }

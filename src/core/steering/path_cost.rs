@@ -18,8 +18,8 @@ pub(crate) struct PathCosts<'a> {
 }
 
 impl<'a> PathCosts<'a> {
-    /// Prepares to compute the RTTs from clients to the `candidates` as `policy` measures or estimates them,
-    /// ignoring the preferences of its rules.
+    /// Creates a calculator for the RTT from any client to each cluster in `candidates`. It uses the policy's
+    /// measured RTTs or estimates from distance, and ignores the preferences of the policy's rules.
     pub(crate) fn new(
         policy: &'a Policy,
         candidates: &'a [ClusterId],
@@ -34,9 +34,9 @@ impl<'a> PathCosts<'a> {
         }
     }
 
-    /// Returns an ID for the set of policy prefixes that contain an address, given as its leading 64 bits
-    /// (see [`super::address_weights`]). Clients with the same location and ID have the same RTTs to all
-    /// clusters.
+    /// Returns an ID for the set of network prefixes in the policy's rules and RTT table that contain a
+    /// client address, for passing to `rtt_ms`. `key` is the address's leading 64 bits (see
+    /// [`super::address_weights`]). Clients with the same location and ID have the same RTTs to all clusters.
     pub(crate) fn prefix_match_id(&self, family: IpFamily, key: u64) -> u32 {
         let Some(table) = &self.prefix_matches else { return 0 };
         let (runs, address) = match family {

@@ -76,8 +76,8 @@ pub(crate) struct PoolState {
 }
 
 impl PoolState {
-    /// Marks this cluster as accepting none of the client hash slots, so that its addresses are served only
-    /// if no other cluster is up.
+    /// Marks this cluster as accepting no clients, so that its addresses are served only if no other cluster
+    /// is up.
     pub(crate) fn close(&mut self) {
         (self.availability.open_slots, self.accepting) = (0, 0);
     }
@@ -177,8 +177,10 @@ impl PoolHealth {
         state
     }
 
-    /// Returns the mask of addresses that may be served to `slot` (one of 64 equal shares of the clients),
-    /// taking the slow start of recovered nodes into account.
+    /// Returns the cluster's addresses (bit n is address n) that may be served to the clients in `slot`, one
+    /// of the 64 slots that client networks are hashed to. These are the addresses that `state` has in
+    /// rotation, without recovered ones whose slow start has not reached this slot yet, unless no others
+    /// remain.
     pub(crate) fn eligible_members(&self, state: &PoolState, slot: u8) -> u128 {
         self.filter_by_slow_start(state.answering, slot)
     }
@@ -262,9 +264,9 @@ impl PoolHealth {
         }
     }
 
-    /// Returns a mask of the 64 client hash slots that the cluster accepts while recovered nodes ramp up in
-    /// slow start. A slot is accepted if at least `min_nodes` nodes with an address in the mask `up` have
-    /// regained it or never lost it.
+    /// Returns which clients the cluster accepts while its recovered nodes gradually regain traffic (slow
+    /// start). Clients are hashed to 64 slots, and bit n of the result is slot n. A slot is accepted if at
+    /// least `min_nodes` nodes with an address in the mask `up` have regained it or never lost it.
     fn open_slots(&self, up: u128, min_nodes: usize) -> u64 {
         let slow = || self.slow_starts.iter().filter(|(bit, _)| up & bit != 0);
         if slow().next().is_none() {

@@ -104,8 +104,8 @@ impl PrefixMatch {
 }
 
 impl PrefixMatchTable {
-    /// Builds a table that gives, for every address, the policy's rules and RTT rows whose prefixes contain
-    /// it.
+    /// Precomputes, for every IP address, which of the policy's rules and RTT table rows (measured RTTs from
+    /// clients to clusters) list a network prefix that contains it.
     pub(crate) fn new(policy: &Policy) -> PrefixMatchTable {
         let mut interner = MatchInterner {
             matches: vec![PrefixMatch::default()],
@@ -135,7 +135,8 @@ struct MatchInterner {
 }
 
 impl MatchInterner {
-    /// Returns the index of a set of matching rules and RTT rows, adding the set if it is new.
+    /// Returns the ID of `prefix_match`, the set of policy rules and RTT table rows whose network prefixes
+    /// contain some address. Assigns a new ID if no equal set has one yet.
     fn intern(&mut self, prefix_match: PrefixMatch) -> u32 {
         *self.ids.entry(prefix_match).or_insert_with_key(|prefix_match| {
             self.matches.push(prefix_match.clone());
@@ -143,9 +144,10 @@ impl MatchInterner {
         })
     }
 
-    /// Flattens sorted prefixes, given as (first address, last address, rule or RTT row), into disjoint
-    /// address runs in one sweep. Each run is its start and the index of the set of rules and rows that match
-    /// there. Prefixes may nest but never overlap partially.
+    /// Flattens the sorted network prefixes of a routing policy into disjoint address ranges in one sweep.
+    /// Each entry is a prefix's first address, its last address, and the rule or RTT table row that lists it;
+    /// prefixes may nest but never overlap partially. Returns each range's start and the ID of the set of
+    /// rules and rows that match there.
     fn flatten_prefixes(
         &mut self,
         entries: &[(u128, u128, PrefixOwner)],
@@ -177,9 +179,9 @@ impl MatchInterner {
     }
 }
 
-/// Records that the addresses from `start` on match the set of policy rules and RTT rows with index
-/// `match_id`. Replaces an entry of `runs` with the same start, and merges with a preceding one that has the
-/// same set.
+/// Records in `runs` that the addresses from `start` on match the set of policy rules and RTT table rows with
+/// ID `match_id`. Replaces the last entry if it has the same start, and adds nothing if the preceding
+/// addresses already have that ID.
 fn push_run(runs: &mut Vec<(u128, u32)>, start: u128, match_id: u32) {
     runs.pop_if(|run| run.0 == start);
     if runs.last().is_none_or(|run| run.1 != match_id) {
@@ -196,7 +198,8 @@ pub(super) mod tests {
     use super::*;
     use crate::steering::rules::{ClientMatch, PolicyRule, RttRow, RuleOrder, SpreadPrefixLen};
 
-    /// Builds a policy over the first `cluster_count` clusters, with no rules or RTT rows and a 20 ms margin.
+    /// Builds a test routing policy over the first `cluster_count` clusters, with no rules or measured RTTs.
+    /// Its RTT margin (by how much a cluster must beat the nearest one to rank first) is 20 ms.
     pub(in crate::steering) fn test_policy(cluster_count: u16) -> Policy {
         Policy {
             key: "test".into(),
@@ -236,6 +239,8 @@ pub(super) mod tests {
 
     proptest! {
         // The sweep agrees with a scan over all prefixes, at both ends of every prefix.
+        /// Checks that the precomputed table of the policy rules and RTT rows that match each address gives
+        /// the same result as scanning all of the policy's prefixes.
         #[test]
         fn match_table_agrees_with_per_address_scan(
             rules in prop::collection::vec(prop::collection::vec(arb_prefix(), 0..6), 0..4),
@@ -267,6 +272,8 @@ pub(super) mod tests {
         }
     }
 
+    /// Checks that each cluster gets its RTT from the RTT table row with the longest prefix that contains the
+    /// client's address.
     #[test]
     fn longest_rtt_prefix_wins_for_each_cluster() {
         let mut policy = test_policy(2);

@@ -46,8 +46,10 @@ pub struct RankedCluster {
     pub reason: RankReason,
 }
 
-/// Ranks the `candidates` for one client. They are the policy's clusters that have addresses in the answer's
-/// family, in file order. An IPv4 address embedded in IPv6 must be passed as IPv4.
+/// Orders the clusters in `candidates` by preference for the client at `address` and `location`, using the
+/// policy's rules, measured RTTs and distance. The candidates are the policy's clusters that have addresses
+/// in the answer's IP family, in configuration order. An IPv4 address embedded in IPv6 must be passed as
+/// IPv4.
 pub fn rank_clusters(
     policy: &Policy,
     candidates: &[ClusterId],
@@ -161,6 +163,7 @@ pub(super) mod tests {
         }
     }
 
+    /// Checks that without rules or RTT measurements, clients get the geographically nearest cluster first.
     #[test]
     fn kuala_lumpur_goes_to_singapore_and_rio_to_sao_paulo() {
         let ranking = ranking_for(&test_policy(6), &kuala_lumpur());
@@ -174,6 +177,8 @@ pub(super) mod tests {
         assert_eq!(ranking.order[3].reason, RankReason::Proximity);
     }
 
+    /// Checks that the later clusters in a client's preference list are ordered by distance to its top-ranked
+    /// cluster, not to the client.
     #[test]
     fn tail_is_ordered_by_distance_to_first_cluster() {
         // São Paulo is nearer to Sydney than Frankfurt is, but not to Jakarta, which is first in Sydney's
@@ -185,6 +190,8 @@ pub(super) mod tests {
         assert!(ranking.order.is_sorted_by(|a, b| a.cost_ms <= b.cost_ms), "costs must not decrease");
     }
 
+    /// Checks that a client with an unknown location gets the clusters in configuration order, after any that
+    /// a rule prefers.
     #[test]
     fn unknown_location_gets_file_order() {
         let mut policy = test_policy(6);
@@ -196,6 +203,8 @@ pub(super) mod tests {
         assert_eq!(cluster_keys(&ranking_for(&policy, &GeoLocation::default())), "bkk gru par fra jkt sin");
     }
 
+    /// Checks that a cluster without coordinates ranks last unless a rule prefers it, and takes the RTT of
+    /// its neighbor in the preference list.
     #[test]
     fn cluster_without_location_ranks_last_and_inherits_adjacent_cost() {
         let mut inventory = test_inventory();
@@ -212,6 +221,7 @@ pub(super) mod tests {
         assert_eq!((order[0].cluster, order[0].cost_ms == order[1].cost_ms), (cluster_id("sin"), true));
     }
 
+    /// Checks that only the first policy rule that matches a client determines its cluster order.
     #[test]
     fn the_first_rule_that_matches_decides() {
         let mut policy = test_policy(6);
@@ -225,6 +235,8 @@ pub(super) mod tests {
         assert_eq!(ranking_for(&policy, &rio()).rule, None);
     }
 
+    /// Checks that a `prefer` rule ranks the clusters that it lists first, followed by the others by distance
+    /// to the client.
     #[test]
     fn prefer_puts_listed_clusters_first_and_the_rest_by_distance_to_client() {
         let mut policy = test_policy(6);
@@ -239,6 +251,7 @@ pub(super) mod tests {
         );
     }
 
+    /// Checks that clients that match an `only` rule get no clusters other than those that it lists.
     #[test]
     fn only_rule_excludes_unlisted_clusters() {
         let mut policy = test_policy(6);
@@ -251,6 +264,8 @@ pub(super) mod tests {
         assert_eq!(cluster_keys(&ranking), "gru");
     }
 
+    /// Checks that clusters that a policy rule lists together as a group are ranked nearest first, or in
+    /// configuration order if the client has no coordinates.
     #[test]
     fn nested_group_is_ordered_nearest_first() {
         let mut policy = test_policy(6);
@@ -265,6 +280,7 @@ pub(super) mod tests {
         assert_eq!(cluster_keys(&ranking_for(&policy, &kuala_lumpur())), "sin jkt fra par bkk gru");
     }
 
+    /// Checks that a policy rule with both a country and a prefix applies only to clients that match both.
     #[test]
     fn all_rule_conditions_must_match_including_prefixes() {
         let mut policy = test_policy(6);
@@ -294,6 +310,8 @@ pub(super) mod tests {
         policy
     }
 
+    /// Checks that measured RTTs replace the ranking by distance only if another cluster is faster than the
+    /// nearest one by more than the policy's margin.
     #[test]
     fn rtt_table_applies_only_if_another_cluster_beats_nearest_by_margin() {
         let within = ranking_for(&policy_with_rtts(&[("sin", 50.0), ("bkk", 30.0)]), &kuala_lumpur());
@@ -307,6 +325,8 @@ pub(super) mod tests {
         assert_eq!(unmeasured.basis, CostBasis::Estimate, "the nearest cluster has no measured RTT");
     }
 
+    /// Checks that for a client without coordinates, the first configured cluster takes the place of the
+    /// nearest: another must beat its measured RTT by the policy's margin to rank first.
     #[test]
     fn first_cluster_in_file_counts_as_nearest_without_coordinates() {
         let location = GeoLocation { point: None, ..kuala_lumpur() };
@@ -317,6 +337,8 @@ pub(super) mod tests {
         assert_eq!((ranking.basis, &cluster_keys(&ranking)[..7]), (CostBasis::FileOrder, "sin jkt"));
     }
 
+    /// Checks that the cluster that a policy rule prefers ranks first, even if another has a lower measured
+    /// RTT.
     #[test]
     fn rules_override_rtt_table_and_distance() {
         let mut policy = policy_with_rtts(&[("sin", 90.0), ("bkk", 30.0)]);

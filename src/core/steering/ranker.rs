@@ -265,17 +265,19 @@ impl<'a> ClusterRanker<'a> {
         self.candidates[position]
     }
 
-    /// Returns the match conditions of a rule.
+    /// Returns the conditions, such as countries or prefixes, that a client must meet to match the policy
+    /// rule with index `rule`.
     pub(super) fn rule_clients(&self, rule: usize) -> &ClientMatch {
         &self.policy.rules[rule].clients
     }
 
-    /// Returns the number of rules.
+    /// Returns the number of rules in the routing policy by which clusters are ranked.
     pub(super) fn rule_count(&self) -> usize {
         self.policy.rules.len()
     }
 
-    /// Returns the index of the first rule that matches a client.
+    /// Returns the index of the first policy rule that matches a client, if any. `prefix_match` lists the
+    /// rules whose network prefixes contain the client's address.
     pub(super) fn find_rule(&self, location: &GeoLocation, prefix_match: &PrefixMatch) -> Option<usize> {
         self.rules.first_match(location, prefix_match)
     }
@@ -344,9 +346,10 @@ impl<'a> ClusterRanker<'a> {
         }
     }
 
-    /// Computes a client's class: the properties, such as its best clusters, that other clients must have in
-    /// common with it to share its preference list. `rule` is the index of the rule that matches the client,
-    /// and `granularity` says how many clusters are compared. Overwrites `class` to reuse its allocation.
+    /// Computes the key by which clients are grouped to share one cluster preference list, and writes it to
+    /// `class`, reusing its allocation. The key includes the client's best clusters and how the remaining
+    /// ones are ordered. `rule` is the index of the policy rule that matches the client, and `granularity`
+    /// says how many leading clusters the key holds.
     pub(super) fn classify(
         &self,
         rule: Option<usize>,
@@ -399,13 +402,13 @@ impl<'a> ClusterRanker<'a> {
         }
     }
 
-    /// Appends the clusters that the policy rule with index `rule`, if any, lists to `head`, the start of a
-    /// client's cluster preference list.
+    /// Appends to `head`, the start of a client's cluster preference list, the clusters listed by the policy
+    /// rule with index `rule`, if any.
     ///
     /// A rule can list groups of interchangeable clusters. In the first such group, the
-    /// `granularity.head_len` clusters with the lowest RTT come first. The rest of that group and all later
-    /// groups are sorted by distance to the lowest-RTT cluster, so that groups create no more distinct lists
-    /// than distance does.
+    /// `granularity.head_len` clusters with the lowest RTT from the client come first. The rest of that group
+    /// and all later groups are sorted by distance to the lowest-RTT cluster rather than to the client, so
+    /// that more clients can share one list.
     fn extend_by_rule(
         &self,
         head: &mut Vec<usize>,
@@ -493,11 +496,11 @@ impl<'a> ClusterRanker<'a> {
     }
 
     /// Fills `costs` with a client's RTT to each cluster in `order`, adjusted so that the values never
-    /// decrease along the list. `order` is the cluster preference list that the clients in `class` share, or
-    /// only its head (the leading clusters that they all have in common).
+    /// decrease along the list. `order` is the client's cluster preference list or only its leading clusters,
+    /// and `class` says which of those a policy rule lists and which were chosen by RTT.
     ///
-    /// The RTT of a cluster that a policy rule lists is lowered to at most that of the clusters after it,
-    /// since the rule prefers it. The RTT of a cluster after the head is raised to at least that of the
+    /// The RTT of a cluster that the rule lists is lowered to at most that of the clusters after it, since
+    /// the rule prefers it. The RTT of a cluster after the leading ones is raised to at least that of the
     /// clusters before it.
     pub(super) fn fill_ordered_costs(
         &self,
@@ -533,9 +536,9 @@ impl<'a> ClusterRanker<'a> {
     }
 }
 
-/// Returns the clusters that the clients of `rule` may use: all of the policy's for a `prefer` rule, or those
-/// that an `only` rule lists. `index` is the rule's index in the policy, and the keys of `positions` are the
-/// clusters being ranked.
+/// Describes which clusters the clients that match `rule` may use: all of the policy's for a `prefer` rule,
+/// or just the listed ones for an `only` rule. If an `only` rule lists a cluster that is not being ranked
+/// (not a key of `positions`), the result refers to the rule by its `index` in the policy.
 fn allowed_clusters(rule: &PolicyRule, index: u32, positions: &HashMap<ClusterId, usize>) -> AllowedClusters {
     match &rule.order {
         RuleOrder::Prefer(_) => AllowedClusters::Policy,
@@ -546,8 +549,9 @@ fn allowed_clusters(rule: &PolicyRule, index: u32, positions: &HashMap<ClusterId
     }
 }
 
-/// Returns the clusters that `rule` lists, each once, in groups: single clusters, or several to be sorted by
-/// distance. Each is given by its index in `positions`, and clusters missing from `positions` are skipped.
+/// Returns the clusters that the policy `rule` lists, each once, in groups that follow the rule's order of
+/// preference. A group is a single cluster, or several equally preferred ones to be sorted by distance.
+/// `positions` maps the clusters being ranked to the indexes that are returned; other clusters are skipped.
 fn listed_groups(rule: &PolicyRule, positions: &HashMap<ClusterId, usize>) -> Vec<Vec<usize>> {
     let (RuleOrder::Prefer(listed) | RuleOrder::Only(listed)) = &rule.order;
     let mut groups: Vec<(Option<usize>, Vec<usize>)> = Vec::with_capacity(listed.len());

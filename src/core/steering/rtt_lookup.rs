@@ -35,8 +35,8 @@ type PointFilter = (Option<u32>, Option<Country>);
 struct MeasuredPoints(Vec<(GeoPoint, Vec<RttRowRef>)>);
 
 impl RttIndex {
-    /// Indexes the rows of the policy's RTT table by where they were measured, keeping those whose cluster is
-    /// among `candidates`.
+    /// Indexes the rows of the policy's RTT table (measured RTTs from clients to clusters) by the clients'
+    /// ASN, subdivision, country or coordinates. Keeps only the rows whose cluster is among `candidates`.
     pub(super) fn new(policy: &Policy, candidates: &[ClusterId]) -> RttIndex {
         let positions: HashMap<ClusterId, usize> =
             candidates.iter().enumerate().map(|(positions, &id)| (id, positions)).collect();
@@ -107,8 +107,9 @@ impl RttIndex {
         is_found
     }
 
-    /// Returns the RTT table rows that were measured at coordinates near a client, for one ASN or for points
-    /// without an ASN. Points restricted to the client's country come last, so they take precedence.
+    /// Returns the RTT table rows that were measured at coordinates near a client's `location`, grouped by
+    /// coordinates: the rows for the network `asn`, or for `None` those that name no ASN. Rows restricted to
+    /// the client's country come last, so they take precedence.
     fn nearby_point_rows(
         &self,
         location: &GeoLocation,

@@ -24,7 +24,9 @@ pub(super) struct RuleIndex<'p> {
 type RulesByValue<T> = HashMap<T, Vec<u32>>;
 
 impl<'p> RuleIndex<'p> {
-    /// Indexes the rules of a policy.
+    /// Indexes a policy's rules by the ASNs, subdivisions, countries or continents that they match, so that a
+    /// client's first matching rule is found without scanning them all. Rules with network prefixes are not
+    /// indexed.
     pub(super) fn new(rules: &'p [PolicyRule]) -> RuleIndex<'p> {
         let mut index = RuleIndex {
             rules,
@@ -53,7 +55,8 @@ impl<'p> RuleIndex<'p> {
         index
     }
 
-    /// Returns the index of the first rule that matches a client.
+    /// Returns the index of the first policy rule that matches a client, if any. `prefix_match` lists the
+    /// rules whose network prefixes contain the client's address.
     pub(super) fn first_match(&self, location: &GeoLocation, prefix_match: &PrefixMatch) -> Option<usize> {
         let conditions = |rule_index: &u32| &self.rules[*rule_index as usize].clients;
         let mut first = self.catch_all.unwrap_or(u32::MAX);
@@ -81,7 +84,8 @@ impl<'p> RuleIndex<'p> {
     }
 }
 
-/// Records that the rule at `rule_index` lists each of `values`.
+/// Adds the policy rule at `rule_index` to the lookup table `rules` under each of `values`, the client
+/// attributes (such as countries or ASNs) that the rule matches.
 fn index_rule<T: Copy + Eq + Hash>(rules: &mut RulesByValue<T>, values: &[T], rule_index: u32) {
     for value in values {
         let indices = rules.entry(*value).or_default();

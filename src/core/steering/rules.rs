@@ -68,8 +68,8 @@ pub struct SpreadPrefixLen {
 }
 
 impl Default for SpreadPrefixLen {
-    /// Returns /16 for IPv4 and /40 for IPv6 as the widest networks whose clients all hash to the same slot,
-    /// and so get the same nodes.
+    /// Returns /16 for IPv4 and /40 for IPv6 as the prefix lengths by which clients are hashed to spread them
+    /// over a cluster's nodes. All clients within one such network get the same nodes.
     fn default() -> SpreadPrefixLen {
         SpreadPrefixLen { ipv4: 16, ipv6: 40 }
     }
@@ -114,7 +114,8 @@ pub struct ClientMatch {
 }
 
 impl ClientMatch {
-    /// Returns whether all conditions except the prefixes match. Prefixes are checked through the
+    /// Returns whether `location` meets this policy rule's continent, country, subdivision and ASN
+    /// conditions. The rule's network prefixes are checked separately, through the
     /// [`PrefixMatch`](super::prefix_match::PrefixMatch).
     pub(crate) fn matches_location(&self, location: &GeoLocation) -> bool {
         self.matches_country(location)

@@ -22,8 +22,8 @@ pub(super) struct AddressSegment {
     pub(super) match_id: u32,
 }
 
-/// Calls `visit` with each segment (consecutive addresses with the same location and the same matching policy
-/// prefixes) of a family, in address order.
+/// Calls `visit`, in address order, with each range of addresses in `family` that routing treats alike: they
+/// have the same location and are in the same network prefixes of the policy's rules and RTT table.
 pub(super) fn for_each_segment(
     family: IpFamily,
     locations: &LocationTable,

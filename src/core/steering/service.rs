@@ -43,9 +43,9 @@ pub struct Service {
     pub is_exposed: bool,
 }
 
-/// Returns whether a service that chooses among `clusters`, or its fallback, can select an external target (a
-/// cluster reached by name). Such a service answers every client and every query type with a CNAME, so that
-/// the existence of records never depends on the client.
+/// Returns whether any of a service's `clusters`, or the fallback cluster in `all_down`, is an external
+/// target: a cluster that clients reach through a CNAME to a hostname. Such a service answers every client
+/// and every query type with a CNAME, so that the existence of records never depends on the client.
 pub fn has_external_target(clusters: &[ClusterId], all_down: AllDownAction, inventory: &Inventory) -> bool {
     clusters
         .iter()
@@ -85,7 +85,8 @@ pub enum AllDownAction {
 }
 
 impl AllDownAction {
-    /// Returns the cluster of [`AllDownAction::Fallback`], or `None` for the other variants.
+    /// Returns the fallback cluster that a service answers with when all of its own clusters are down, or
+    /// `None` if the action is to fail open or to return SERVFAIL instead.
     pub fn fallback_cluster(self) -> Option<ClusterId> {
         match self {
             AllDownAction::Fallback(cluster) => Some(cluster),

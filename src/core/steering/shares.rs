@@ -60,9 +60,10 @@ pub struct ShareSplit {
 }
 
 impl PolicyMap {
-    /// Applies the percentage traffic splits in `shares`: for each affected preference list and each cluster
-    /// group of its split, adds a list with that group first. The original lists remain, without clients, so
-    /// that [`PolicyMap::without_share_split`] can restore them.
+    /// Applies the percentage traffic splits in `shares` to this client-to-cluster map. A split sends a
+    /// percentage of the clients to each of several cluster groups, so each affected cluster preference list
+    /// gets one copy per group, with that group first. The original lists remain, without clients, so that
+    /// [`PolicyMap::without_share_split`] can restore them.
     pub(super) fn split_by_shares(mut self, shares: &[TrafficShare]) -> PolicyMap {
         if shares.is_empty() {
             return self;

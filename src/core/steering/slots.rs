@@ -64,7 +64,7 @@ fn hash_to_slot(key: u64) -> u8 {
     (splitmix64(key) >> 58) as u8
 }
 
-/// Clears all but the first `prefix_len` bits of a key.
+/// Clears all but the first `prefix_len` bits of `key`, the leading 64 bits of an IP address.
 #[inline]
 fn mask_to_prefix(key: u64, prefix_len: u8) -> u64 {
     key & !u64::MAX.checked_shr(u32::from(prefix_len)).unwrap_or(0)

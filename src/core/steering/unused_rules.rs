@@ -33,8 +33,9 @@ pub enum UnusedRuleReason {
 
 impl UnusedRules {
     /// Collects the policy rules that apply to no client (false in `is_rule_used`), and determines why, such
-    /// as an earlier rule that shadows them. `profiles` holds the combinations of location and matching
-    /// policy prefixes that clients can have.
+    /// as an earlier rule that shadows them. To find the reason, it tests each rule against `profiles`, all
+    /// distinct kinds of clients: each is a location plus the ID, in `prefix_matches`, of the policy's
+    /// network prefixes that contain the client.
     pub(super) fn new(
         ranker: &ClusterRanker<'_>,
         profiles: &ClientProfiles<'_>,

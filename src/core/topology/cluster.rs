@@ -129,7 +129,8 @@ impl FailbackMode {
     pub const ALL: [(&str, FailbackMode); 2] =
         [("auto", FailbackMode::Auto), ("manual", FailbackMode::Manual)];
 
-    /// Returns the configuration keyword.
+    /// Returns the configuration keyword for this mode, which says whether clients return to a recovered
+    /// cluster automatically or only after an operator allows it.
     pub(crate) fn keyword(self) -> &'static str {
         FailbackMode::ALL[self as usize].0
     }
@@ -220,7 +221,8 @@ impl OverrideKind {
         OverrideKind::ALL.into_iter().find(|kind| kind.keyword() == keyword)
     }
 
-    /// Returns the keyword used in the configuration, the CLI and the API.
+    /// Returns this operator override's keyword in the configuration, the CLI and the API: `drain`, `down` or
+    /// `up`.
     pub fn keyword(self) -> &'static str {
         match self {
             OverrideKind::Drain => "drain",
@@ -305,7 +307,7 @@ impl Inventory {
             .map(|index| ClusterId(u16::try_from(index).expect("there are at most CLUSTERS_MAX clusters")))
     }
 
-    /// Looks up a cluster's ID by its key.
+    /// Looks up a cluster's ID by `key`, its name in the configuration.
     pub fn find_id(&self, key: &str) -> Option<ClusterId> {
         self.ids().find(|id| &*self.cluster(*id).key == key)
     }

@@ -106,7 +106,8 @@ impl AuthFailure {
         AuthFailure { client: client.to_canonical(), request, cause, claim, key, unix_secs }
     }
 
-    /// Returns whether both failures have the same cause and configured key.
+    /// Returns whether two TSIG authentication failures have the same cause and involve the same configured
+    /// key, regardless of the client.
     fn is_similar(&self, other: &AuthFailure) -> bool {
         self.cause == other.cause
             && self.key.as_ref().map(|key| &key.name) == other.key.as_ref().map(|key| &key.name)

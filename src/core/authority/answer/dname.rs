@@ -383,8 +383,9 @@ fn relocate_pointers(records: &mut [u8], offset: usize, name: &MessageName) -> O
     Some(())
 }
 
-/// Adjusts the compression pointer that ends the name at `pos`, if there is one. Returns the position after
-/// the name.
+/// Adjusts the compression pointer, if any, that ends the name at `pos` in `records`, which were copied to
+/// `offset` in a response to answer for `name`. Returns the position after the name, or `None` if it is
+/// truncated or the pointer's new target is out of range.
 fn relocate_name_pointer(
     records: &mut [u8],
     mut pos: usize,

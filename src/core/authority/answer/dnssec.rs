@@ -237,7 +237,8 @@ impl<'q> ResponseSigner<'q> {
         Some(Ok((out.offset, header)))
     }
 
-    /// Computes the signature of an RRset, for the first time or as a renewal.
+    /// Computes the DNSSEC signature of the RRset `records` with `signing_key`, for the first time or as a
+    /// renewal, and caches it under `fingerprint`.
     #[cold]
     #[inline(never)]
     fn compute_signature(

@@ -32,7 +32,8 @@ pub(super) struct ResponseSections {
 }
 
 impl ResponseSections {
-    /// Notes that the response needs this NSEC or NSEC3 record, unless it is already listed.
+    /// Notes that the response must include the NSEC or NSEC3 record `link` of the zone with index `zone` as
+    /// a proof of nonexistence, unless it is already listed.
     fn add_proof(&mut self, zone: u32, link: NsecId) {
         if !self.proofs.contains(&(zone, link)) {
             self.proofs.push((zone, link));

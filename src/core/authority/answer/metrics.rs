@@ -19,8 +19,8 @@ impl TransportTotals {
         (0..ZONE_COUNTERS).flat_map(|zone| self.counts_by_rcode(zone)).map(|(_, count)| count).sum()
     }
 
-    /// Returns how often each `QueryEvent` occurred on this transport, summed over its threads and indexed by
-    /// event.
+    /// Returns how often each counted event, such as a truncated, rate-limited or dropped response, occurred
+    /// on this transport, summed over its threads and indexed by `QueryEvent`.
     pub fn event_counts(&self) -> [u64; QueryEvent::LEN] {
         let mut counts = sum_counters(&self.0, |counters| &counters.counts);
         let scopes = [0, 1].map(|family| sum_counters(&self.0, |counters| &counters.scopes[family]));
@@ -43,7 +43,8 @@ impl TransportTotals {
     }
 }
 
-/// Pairs nonzero counts with their names. The last count is labeled `other`.
+/// Pairs each nonzero count with the metric label at the same position in `names`. `counts` has one extra
+/// entry at the end, which is labeled `other`.
 fn label_counts<const NAMES: usize, const ALL: usize>(
     names: [&'static str; NAMES],
     counts: [u64; ALL],

@@ -13,8 +13,9 @@ use crate::steering::choose::NoClusterReason;
 /// Length of a SOA's RDATA from the serial onward: five 32-bit numbers (RFC 1035 §3.3.13).
 const SOA_NUMBERS_LEN: usize = 20;
 
-/// Builds the response for a client that gets no cluster: NODATA if only its address family is down,
-/// otherwise SERVFAIL. `out` starts after the CNAMEs that `cursor` counts.
+/// Builds the response for a client that no cluster can serve: NODATA if the service is down only in the
+/// queried address family, otherwise SERVFAIL. `out` starts after the CNAME records already written, which
+/// `cursor` counts.
 #[cold]
 #[inline(never)]
 pub(super) fn answer_outage(

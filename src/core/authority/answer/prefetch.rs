@@ -39,7 +39,8 @@ impl BatchPrefetcher {
         BatchPrefetcher { queries, lookups: vec![PrefetchHint::default(); batch_size], has_subnets: false }
     }
 
-    /// Parses the first `len` bytes of `buf` as query number `index` of the batch.
+    /// Parses the first `len` bytes of `buf` as query number `index` of a received batch, so that its lookup
+    /// data can be prefetched before it is answered.
     #[inline]
     pub fn parse_query(&mut self, index: usize, buf: &[u8], len: usize) {
         let parsed = &mut self.queries[index];
@@ -80,7 +81,8 @@ impl BatchPrefetcher {
         }
     }
 
-    /// Hands query number `index` to the worker, which answers it next.
+    /// Moves the already parsed query number `index` of a received batch into `worker`, the thread's state
+    /// for answering queries, which answers it next.
     #[inline]
     pub fn hand_to_worker(&mut self, index: usize, worker: &mut Worker) {
         mem::swap(&mut self.queries[index], &mut worker.current);

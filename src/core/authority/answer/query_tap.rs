@@ -311,8 +311,8 @@ impl QueryTap {
 }
 
 impl TapReceiver {
-    /// Removes the next exchange from the queue, and copies its messages into `bytes`. Returns `None` if the
-    /// queue is empty.
+    /// Removes the next sampled query and its response from the queue for dnstap and the query log, and
+    /// copies both messages into `bytes`. Returns `None` if the queue is empty.
     pub fn pop_exchange<'o>(&mut self, bytes: &'o mut Vec<u8>) -> Option<TappedExchange<'o>> {
         let ExchangeHeader {
             sampled_by,

@@ -62,7 +62,9 @@ pub fn respond(
     }
 }
 
-/// Implements [`respond`] for a server with signed zones.
+/// Answers the query in the first `len` bytes of `buf`, in place, on a server with signed zones (see
+/// [`respond`]). Keeps a copy of the query, so that it can be deferred to the slow path if a signature is not
+/// cached.
 #[inline(never)]
 fn respond_with_dnssec(
     snapshot: &Snapshot,
@@ -298,9 +300,10 @@ fn answer_cname_target(
     }
 }
 
-/// Answers lookups off the fast path: query-time answers other than one cluster's addresses
-/// ([`ComputedAnswer`](crate::authority::plan::ComputedAnswer)), names below a DNAME, and names outside our
-/// zones.
+/// Answers a query whose name lookup (`found`) needs more than a precompiled response or one cluster's
+/// addresses. Handles records that are built per query, such as HTTPS or SRV
+/// ([`ComputedAnswer`](crate::authority::plan::ComputedAnswer)), names below a DNAME, and names outside all
+/// zones (REFUSED).
 #[cold]
 fn answer_special(
     ctx: &QueryContext<'_>,
@@ -318,7 +321,8 @@ fn answer_special(
     }
 }
 
-/// Answers a name below a DNAME, and attributes the response to the DNAME's zone.
+/// Answers a name below `dname` with the DNAME, its synthesized CNAME and the target's records, written at
+/// `cursor`. Attributes the response to the DNAME's zone.
 fn answer_below_dname(
     ctx: &QueryContext<'_>,
     scratch: &mut QueryName,
@@ -369,7 +373,8 @@ pub(super) fn copy_precompiled(
     ResponseBody { zone: template.zone, ..ResponseBody::new_unsteered(end, header) }
 }
 
-/// Overwrites the SOA serial in a copied template with the zone's current serial.
+/// Overwrites the SOA serial in `body`, a copy of the precompiled response `template`, with the zone's
+/// current serial.
 #[cold]
 pub(super) fn patch_serial(snapshot: &Snapshot, body: &mut [u8], template: &ResponseTemplate) {
     // The SOA may be missing because it did not fit.
@@ -380,8 +385,9 @@ pub(super) fn patch_serial(snapshot: &Snapshot, body: &mut [u8], template: &Resp
     }
 }
 
-/// Truncates a template that exceeds `available` bytes. Returns how many of its bytes to keep, and the
-/// matching header.
+/// Truncates a precompiled response (`template`) that exceeds `available` bytes: drops the additional
+/// section, or all records if that is not enough. Returns how many bytes to keep, and the matching header,
+/// with TC set if required records were dropped.
 #[cold]
 pub(super) fn truncate_template(template: &ResponseTemplate, available: usize) -> (usize, ResponseHeader) {
     let (header, authority_end) = (template.header(), usize::from(template.authority_end));
@@ -395,8 +401,8 @@ pub(super) fn truncate_template(template: &ResponseTemplate, available: usize) -
     }
 }
 
-/// Copies the first `len` bytes of a template to `offset`, and shifts its compression pointers by `delta`.
-/// Returns the end offset.
+/// Copies the first `len` bytes of a precompiled response (`template`) to `offset` in `buf`, and shifts its
+/// compression pointers by `delta`. Returns the end offset.
 #[inline(always)]
 fn copy_template(
     plan: &Plan,
@@ -418,8 +424,10 @@ fn copy_template(
     offset + len
 }
 
-/// Writes the CNAMEs of a chain whose end is resolved at query time. Returns that end and where its records
-/// go. If the CNAMEs exceed `limit`, returns their template as `Err`, for [`copy_precompiled`] to truncate.
+/// Writes the precompiled CNAME chain `alias`, whose final target (a service or a name below a DNAME) is
+/// resolved at query time. Returns that target and the position for its records. If the CNAMEs would end
+/// beyond offset `limit`, returns the ID of their precompiled response as `Err`, for [`copy_precompiled`] to
+/// truncate.
 #[inline]
 fn write_cname_chain(
     plan: &Plan,
@@ -496,8 +504,10 @@ fn is_allowed_why_query(snapshot: &Snapshot, name: &QueryName, found: LookupResu
     is_unused_name && is_allowed && find_why_route(snapshot, name).is_some()
 }
 
-/// Returns the route that a `_why.<service>` TXT query asks to have explained: the service's A route, or AAAA
-/// if it has no A. For a service with external targets such as CDNs, this is the route of its CNAME.
+/// Returns the route (a service's steering settings for one address family) that the diagnostic TXT query
+/// `_why.<service>` asks to have explained: that of the service's A records, or AAAA if it has no A. For a
+/// service that may select a CDN, this is the route of its CNAME. Returns `None` if `name` refers to no
+/// service.
 pub(crate) fn find_why_route(snapshot: &Snapshot, name: &QueryName) -> Option<RouteId> {
     let plan = &*snapshot.plan;
     let route_for = |qtype| plan.route_for_lookup(plan.zones.lookup_without_first_label(name, qtype));

@@ -126,7 +126,8 @@ pub(super) fn answer_service_addresses(
     }
 }
 
-/// Returns the extended DNS error that explains why a cluster was chosen, if the reason calls for one.
+/// Returns the extended DNS error (RFC 8914) for an answer whose cluster was chosen for `reason`. There is
+/// one only if down nodes are served (fail open) or the fallback cluster is used.
 #[inline]
 pub(super) fn extended_error_for(reason: ChoiceReason) -> Option<&'static ExtendedError> {
     match reason {

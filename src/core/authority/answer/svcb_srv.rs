@@ -51,9 +51,9 @@ struct FamilySteering<'s> {
 }
 
 impl<'s> FamilySteering<'s> {
-    /// Looks up the client and chooses its cluster for one address family (`route`) of an HTTPS, SVCB or SRV
-    /// answer. `home_cluster` is set if the queried name was generated for one cluster, which is then
-    /// preferred.
+    /// Looks up the client and chooses the cluster that serves it for an HTTPS, SVCB or SRV answer. `route`
+    /// is the service's steering settings for one address family. `home_cluster` is set if the queried name
+    /// is a CNAME target generated for one cluster, which is then preferred.
     fn new(
         ctx: &QueryContext<'s>,
         route: &'s ServiceRoute,
@@ -242,7 +242,8 @@ impl RecordWriter<'_> {
         Some(())
     }
 
-    /// Writes the name of a cluster, `<cluster>.<zone>`.
+    /// Writes the host name of a cluster, `<cluster>.<zone>`, where `origin` is the zone's name in wire
+    /// format. Returns `None` if it does not fit.
     fn write_cluster_name(&mut self, cluster: &Cluster, origin: &[u8]) -> Option<()> {
         self.write_label(&cluster.key)?;
         self.write_bytes(origin)

@@ -210,7 +210,8 @@ struct TransferCursor {
 }
 
 impl TransferCursor {
-    /// Starts at the first record of `parts`, which must be a SOA.
+    /// Creates a cursor at the first record of `parts`, the runs of records that make up a zone transfer.
+    /// That record must be a SOA.
     fn new(parts: Vec<TransferPart>) -> TransferCursor {
         TransferCursor {
             parts,

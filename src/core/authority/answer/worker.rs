@@ -126,14 +126,15 @@ impl ParsedQuery {
         }
     }
 
-    /// Parses the query ahead of time, and stores the result for the next call to `parse`.
+    /// Parses the query in the first `len` bytes of `buf` before it is answered, and stores the result so
+    /// that the next call to `parse` need not parse it again.
     #[inline]
     pub(super) fn preparse(&mut self, buf: &[u8], len: usize) {
         self.preparsed = None;
         self.preparsed = Some(query::parse_query_into(buf, len, &mut self.name, &mut self.query));
     }
 
-    /// Discards the result of parsing ahead of time.
+    /// Discards the result that `preparse` stored, so that the next call to `parse` parses its buffer again.
     pub(super) fn discard_preparsed(&mut self) {
         self.preparsed = None;
     }

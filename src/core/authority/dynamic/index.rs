@@ -158,7 +158,7 @@ impl NameIndex {
     }
 }
 
-/// Returns the keys under which a dynamic name's `nodes` are indexed in `by_endpoint`, one per node: the
+/// Returns the `by_endpoint` index key for each of the `nodes` registered for a name by DNS UPDATE: the
 /// service index, the cluster name, and the node's address or load balancer.
 fn endpoint_keys(nodes: &NodeSet) -> impl Iterator<Item = (usize, Arc<str>, NodeEndpoint)> {
     nodes.endpoints.iter().map(|(cluster, endpoint)| (nodes.service, Arc::clone(cluster), endpoint.clone()))

@@ -6,8 +6,9 @@ use std::collections::{BTreeMap, HashMap};
 use super::zone::DynamicZone;
 use crate::dns::wire::name::Name;
 
-/// Returns the host names that a wildcard would cover if records below them did not make them empty
-/// non-terminals, each with that wildcard. The cost is proportional to the number of parent names.
+/// Finds the host names in a dynamic zone that a wildcard no longer answers, because records below them make
+/// them empty non-terminals (RFC 4592). Maps each such name to that wildcard. The cost is proportional to the
+/// number of names that have records below them.
 pub(crate) fn find_masked_names(zone: &DynamicZone) -> BTreeMap<&Name, Name> {
     let mut cache = HashMap::new();
     // Names such as `_tcp` are not host names (RFC 8552).

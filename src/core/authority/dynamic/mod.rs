@@ -60,7 +60,7 @@ impl DynamicZones {
         self.zones.get(origin)
     }
 
-    /// Like [`DynamicZones::zone`], but mutable.
+    /// Returns the dynamic (DNS UPDATE) zone whose apex is `origin` for modification, if there is one.
     pub(crate) fn zone_mut(&mut self, origin: &Name) -> Option<&mut DynamicZone> {
         self.zones.get_mut(origin)
     }

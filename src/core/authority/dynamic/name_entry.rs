@@ -71,7 +71,8 @@ impl UnservedReason {
         write.rdatas.iter().find_map(|rdata| screen_record(&write.key, rdata, config))
     }
 
-    /// Returns why a dynamic record is not served, as a clause for messages.
+    /// Returns why a record stored by DNS UPDATE is not served, as a clause for messages, such as "a record
+    /// is malformed".
     pub fn description(self) -> &'static str {
         match self {
             UnservedReason::UnknownZone => "the zone is not configured as a dynamic zone",
@@ -85,9 +86,12 @@ impl UnservedReason {
 }
 
 impl NameEntry {
-    /// Builds the entry for `name` from `writes`, its RRsets stored by UPDATE, selecting those that `config`
-    /// serves. Other records take precedence over a CNAME, a later CNAME over an earlier one, and steered
-    /// records over ordinary ones because they are health-checked. The caller sets `nodes`.
+    /// Builds a dynamic zone's entry for `name` from `writes`, its RRsets stored by DNS UPDATE, selecting
+    /// those that `config` allows to be served. The caller sets `nodes`.
+    ///
+    /// In a conflict, other records take precedence over a CNAME, and a later CNAME over an earlier one.
+    /// Steered records (chosen per client) take precedence over ordinary ones because they are
+    /// health-checked.
     pub(super) fn new(
         name: &Name,
         writes: Vec<Arc<RrsetWrite>>,
@@ -135,7 +139,8 @@ impl NameEntry {
         self.has_records() || self.child_count > 0
     }
 
-    /// Returns the RRset of this type that all clients get.
+    /// Returns this name's ordinary RRset of type `rtype`, which is the same for all clients. Returns `None`
+    /// if there is none, or if that type is chosen per client by location and health.
     pub(crate) fn unsteered_rrset(&self, rtype: u16) -> Option<&RrsetWrite> {
         self.unsteered.iter().find(|write| write.key.rtype == rtype).map(|write| &**write)
     }

@@ -123,13 +123,15 @@ impl NodeSet {
         (!endpoints.is_empty()).then(|| NodeSet::from_unsorted(service, endpoints))
     }
 
-    /// Returns a copy of this set with `extra` endpoints added.
+    /// Returns a copy of this set of nodes behind a DNS name with `extra` added, given as pairs of cluster
+    /// name and address or load balancer.
     pub(super) fn with_endpoints(&self, extra: &[(Arc<str>, NodeEndpoint)]) -> NodeSet {
         NodeSet::from_unsorted(self.service, [&self.endpoints[..], extra].concat())
     }
 
-    /// Creates the node set of a dynamic name from `endpoints`, pairs of cluster name and address or load
-    /// balancer, which it sorts and deduplicates. `service` is an index into the zone's services.
+    /// Creates the set of nodes behind a name registered by DNS UPDATE. Sorts and deduplicates `endpoints`,
+    /// which are pairs of cluster name and address or load balancer. `service` is an index into the zone's
+    /// services.
     fn from_unsorted(service: usize, mut endpoints: Vec<(Arc<str>, NodeEndpoint)>) -> NodeSet {
         endpoints.sort_unstable();
         endpoints.dedup();
@@ -142,7 +144,8 @@ impl NodeSet {
         self.endpoints.iter().any(|(_, endpoint)| endpoint.target.is_some())
     }
 
-    /// Returns whether the name has a node in this family.
+    /// Returns whether any node in this set (the servers registered for a name by DNS UPDATE) is in the
+    /// address `family`.
     pub(crate) fn has_family(&self, family: IpFamily) -> bool {
         self.endpoints.iter().any(|(_, endpoint)| endpoint.family() == family)
     }

@@ -14,14 +14,14 @@ use crate::dns::wire::name::Name;
 pub struct ParentNames(BTreeMap<RrsetWriter, HashTrieMapSync<Name, u32>>);
 
 impl ParentNames {
-    /// Returns the number of names between the apex and the records of `writer` (a cluster or the zone's
-    /// `keys`). They count against its quota.
+    /// Returns the number of intermediate names between the zone apex and the records that the DNS UPDATE
+    /// client `writer` has stored. They count against that client's quota.
     pub fn count(&self, writer: &RrsetWriter) -> usize {
         self.0.get(writer).map_or(0, HashTrieMapSync::size)
     }
 
-    /// Registers the names between the apex and a new RRset's owner as parent names, which count against the
-    /// quota of whoever wrote the RRset.
+    /// Registers the intermediate names between the zone apex and the owner of the new RRset `subject`. They
+    /// count against the quota of the DNS UPDATE client that wrote the RRset.
     pub(super) fn add_rrset(&mut self, subject: &RrsetKey) {
         let names = self.0.entry(subject.writer.clone()).or_insert_with(HashTrieMapSync::new_sync);
         for name in ancestors_below_apex(subject) {
@@ -33,8 +33,9 @@ impl ParentNames {
         }
     }
 
-    /// Releases the names between the apex and a deleted RRset's owner from the quota of the UPDATE client
-    /// that wrote it, except those that its other records still lie below.
+    /// Unregisters the intermediate names between the zone apex and the owner of the deleted RRset `subject`,
+    /// so that they no longer count against the quota of the DNS UPDATE client that wrote it. Keeps those
+    /// that still have other records of that client below them.
     pub(super) fn remove_rrset(&mut self, subject: &RrsetKey) {
         let Some(names) = self.0.get_mut(&subject.writer) else { return };
         for name in ancestors_below_apex(subject) {
@@ -46,8 +47,8 @@ impl ParentNames {
         }
     }
 
-    /// Iterates over the names between the apex and the stored records. A name is repeated for each writer (a
-    /// cluster or the zone's `keys`) that has records below it.
+    /// Iterates over the intermediate names between the zone apex and the records stored by DNS UPDATE. A
+    /// name is repeated for each UPDATE client that has records below it.
     pub(super) fn iter(&self) -> impl Iterator<Item = &Name> {
         self.0.values().flat_map(|names| names.keys())
     }

@@ -64,7 +64,8 @@ pub(crate) struct DynamicMatch<'z> {
 }
 
 impl DynamicZone {
-    /// Creates an empty zone that is not yet served.
+    /// Creates an empty dynamic (DNS UPDATE) zone with the apex `origin`. It has no configuration yet, so it
+    /// is not served.
     pub(super) fn new(origin: Name) -> DynamicZone {
         let mut names = HashTrieMapSync::new_sync();
         // The SOA and NS records of the master file make the apex exist.
@@ -95,12 +96,14 @@ impl DynamicZone {
         self.journal_head
     }
 
-    /// Sets the journal position of the zone's last change, on which its SOA serial is based.
+    /// Sets the position that the journal of DNS UPDATE writes had reached at the zone's last change. The
+    /// zone's SOA serial is based on it.
     pub(super) fn set_journal_head(&mut self, journal_head: u64) {
         self.journal_head = journal_head;
     }
 
-    /// Returns the entry for exactly this name, whether or not its records are served.
+    /// Returns what DNS UPDATE has stored at exactly this name (in wire format; wildcards do not match),
+    /// whether or not its records are served.
     #[inline]
     pub fn entry(&self, name: &[u8]) -> Option<&NameEntry> {
         self.names.get(name).map(|entry| &**entry)
@@ -128,7 +131,8 @@ impl DynamicZone {
         &self.usage
     }
 
-    /// Returns the index that groups the zone's steered names by the nodes that clusters registered for them.
+    /// Returns the index that groups the zone's names by the nodes (addresses or load balancers) that
+    /// clusters registered for them by DNS UPDATE. It covers only names whose answers are chosen per client.
     pub(crate) fn index(&self) -> &NameIndex {
         &self.index
     }
@@ -190,8 +194,8 @@ impl DynamicZone {
         self.version
     }
 
-    /// Returns the names whose records or NSEC/NSEC3 records changed since `version`, or `None` if they are
-    /// no longer all tracked.
+    /// Returns the names whose records or NSEC/NSEC3 records changed since the zone's change counter was at
+    /// `version`, or `None` if the bounded change history no longer reaches back that far.
     pub(crate) fn names_changed_since(&self, version: u64) -> Option<BTreeSet<&Name>> {
         let is_known = version == self.version || self.changed_names.contains_key(&(version + 1));
         is_known.then(|| self.changed_names.range(version + 1..).map(|(_, name)| name).collect())
@@ -261,8 +265,8 @@ impl DynamicZone {
         self.set_rrsets(&subject.owner, writes)
     }
 
-    /// Replaces the RRsets of a name and updates its ancestors. Returns whether any cluster's addresses
-    /// changed.
+    /// Replaces the RRsets of `name` with `writes`, and adds or removes the empty non-terminals above it.
+    /// Returns whether the addresses registered for any cluster changed.
     fn set_rrsets(&mut self, name: &Name, writes: Vec<Arc<RrsetWrite>>) -> bool {
         let before = self.names.get(name).cloned().unwrap_or_default();
         let mut entry = NameEntry::new(name, writes, before.child_count, self.config.as_deref());
@@ -280,7 +284,8 @@ impl DynamicZone {
         }
     }
 
-    /// Stores a name's entry, and adds the name to the NSEC/NSEC3 chain or removes it.
+    /// Stores `entry`, the records at `name`, or deletes the name if the entry is empty. Adds the name to the
+    /// NSEC/NSEC3 chain or removes it, as needed.
     fn store_entry(&mut self, name: &Name, entry: NameEntry) {
         let had_nsec = self.has_nsec(name);
         if entry.exists() || !entry.writes.is_empty() {
@@ -327,7 +332,8 @@ impl DynamicZone {
         self.set_rrsets(name, writes)
     }
 
-    /// Increments the version and records `name` as changed.
+    /// Increments the zone's change counter and adds `name` to the bounded history of changed names, dropping
+    /// the oldest entry if it is full.
     fn mark_changed(&mut self, name: Name) {
         self.version += 1;
         self.changed_names.insert_mut(self.version, name);

@@ -26,8 +26,9 @@ pub(super) struct DynamicZoneExporter<'s> {
 }
 
 impl DynamicZoneExporter<'_> {
-    /// Builds the records of `names`, with their signatures and NSEC or NSEC3 records. `configured_records`
-    /// holds the SOA with its new serial, and the other configured records of the apex.
+    /// Builds the zone transfer records of `names` in a dynamic zone, with their signatures and NSEC or NSEC3
+    /// records if it is signed. `configured_records` are included too: the SOA with its new serial, and the
+    /// other configured records of the apex.
     pub(super) fn build_content<'n>(
         &self,
         names: impl Iterator<Item = &'n Name>,

@@ -37,12 +37,13 @@ const MESSAGE_MAX: usize = 65_535;
 /// The address used for a client of unknown location.
 const UNKNOWN_CLIENT: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
 
-/// Returns `plan` with a version for each zone that secondaries may transfer. `find_previous` returns a
-/// zone's previous version, and `find_checkpoint` its stored checkpoint.
+/// Returns the compiled configuration `plan` with a version (records and serial) of each zone that
+/// secondaries may transfer. `find_previous` returns a zone's previous version, and `find_checkpoint` what
+/// was saved of it on disk.
 ///
-/// A zone with generated serials (it follows health, or is signed) starts as if all nodes were up. Its serial
-/// is the newest of `unix_secs`, the zone file's serial (which secondaries may already have), and the
-/// successor of the stored serial.
+/// If the server generates a zone's serials (its records follow node health, or it is signed), the zone
+/// starts as if all nodes were up. Its serial is the newest of `unix_secs`, the zone file's serial (which
+/// secondaries may already have), and the successor of the saved serial.
 pub fn attach_zone_versions(
     plan: Plan,
     find_previous: &dyn Fn(&Name) -> Option<Arc<ZoneVersion>>,
@@ -104,8 +105,9 @@ fn newer_serial(a: u32, b: u32) -> u32 {
     if is_newer_serial(b, a) { b } else { a }
 }
 
-/// Returns the starting serial of a zone with generated serials: the newest of the Unix time, the file's
-/// serial, and the successor of `checkpoint`.
+/// Returns the first SOA serial after startup for a zone whose serials the server generates. It is the newest
+/// of the Unix time, the zone file's serial, and the successor of the serial that the previous run saved in
+/// `checkpoint`.
 pub fn initial_serial(file_serial: u32, checkpoint: Option<ZoneCheckpoint>, unix_secs: u64) -> u32 {
     checkpoint
         .map(|checkpoint| checkpoint.serial_after_restart(unix_secs))
@@ -113,9 +115,10 @@ pub fn initial_serial(file_serial: u32, checkpoint: Option<ZoneCheckpoint>, unix
         .fold(newer_serial(unix_secs as u32, file_serial), newer_serial)
 }
 
-/// Builds the first version since startup that secondaries can transfer, for a zone whose serials the server
-/// generates. `checkpoint` is what the state directory has of the previous version. `all_up` supplies the
-/// answers for services that are down in `snapshot`.
+/// Builds the first version (records and serial) since startup that secondaries can transfer, for a zone
+/// whose serials the server generates. `checkpoint` is what the previous run saved about the zone. `all_up`,
+/// a snapshot with all nodes healthy, supplies the answers for services that are down in `snapshot`. Returns
+/// `None` if the zone is not transferable or its DNSSEC keys are unusable.
 pub fn build_first_version(
     snapshot: &Snapshot,
     all_up: &Snapshot,
@@ -161,10 +164,12 @@ pub fn build_next_version(
     )
 }
 
-/// Builds a zone's SOA and its other records, signed for `serial`. Returns `None` if the zone is not
-/// transferable, or if it should be signed and its keys are unusable; secondaries then keep what they have.
-/// If `snapshot` gives SERVFAIL because all nodes are down, uses the answer from `all_up`, because the
-/// existence of names must not depend on health.
+/// Builds a zone's SOA and its other records for a zone transfer, signed for `serial`. Returns `None` if the
+/// zone is not transferable, or if it should be signed and its keys are unusable; secondaries then keep what
+/// they have.
+///
+/// If `snapshot` gives SERVFAIL because all nodes are down, uses the answer from `all_up`, a snapshot with
+/// all nodes healthy, because the existence of names must not depend on health.
 fn build_content(
     snapshot: &Snapshot,
     all_up: &Snapshot,
@@ -238,8 +243,9 @@ pub(crate) fn resolve_rdatas(
     query_rdatas(snapshot, &mut vec![0; MESSAGE_MAX], owner, rtype, now)
 }
 
-/// Queries as a client of unknown location, using `buf` for the message. Returns the RDATA of the records at
-/// `owner`, or `None` unless the response is NOERROR.
+/// Answers an in-process query for `owner` and `qtype` from `snapshot`, as if a client of unknown location
+/// had sent it. Returns the RDATA of the records at `owner`, or `None` unless the response is NOERROR. `buf`
+/// is scratch space for the message.
 fn query_rdatas(
     snapshot: &Snapshot,
     buf: &mut [u8],

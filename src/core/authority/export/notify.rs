@@ -105,7 +105,8 @@ pub enum SoaQueryResult {
 }
 
 impl SoaQueryResult {
-    /// Interprets the response to a SOA query, given its RCODE.
+    /// Interprets a secondary's response to a SOA query, given its RCODE: the secondary reports a serial,
+    /// does not serve the zone, or does not reveal its serial.
     pub fn from_response(message: &[u8], rcode: u16) -> SoaQueryResult {
         let is_truncated = message.get(2).is_some_and(|flags| flags & 2 != 0);
         match rcode {

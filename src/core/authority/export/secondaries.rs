@@ -235,7 +235,8 @@ impl SecondaryMonitor {
 }
 
 impl SerialHistory {
-    /// Records the current version, and discards serials that were replaced long ago.
+    /// Records that the zone `version` is now offered to secondaries, and discards the serials that were
+    /// replaced more than `TRANSFER_DEADLINE` ago.
     fn record_version(&mut self, version: &Arc<ZoneVersion>, now: Instant) {
         if self.published.is_empty() || !Arc::ptr_eq(&self.current_version, version) {
             let serial = version.serial();
@@ -249,8 +250,9 @@ impl SerialHistory {
         self.published.drain(..old);
     }
 
-    /// Returns whether a secondary with this serial counts as up to date. `fetched` is the last serial that
-    /// it transferred from here, and when.
+    /// Returns whether a secondary with this SOA serial counts as up to date, because the serial is current
+    /// or was replaced only recently. `fetched` is the last serial that it transferred from this server, and
+    /// when; it matters if a serial was reused.
     fn is_acceptable_serial(&self, serial: u32, fetched: Option<(u32, Instant)>) -> bool {
         let is_current = |published: &PublishedSerial| {
             let has_fetched = || {

@@ -140,8 +140,9 @@ pub(super) struct RouteAssignments {
 }
 
 impl RouteAssignments {
-    /// Simulates which cluster serves each client of `route` in `snapshot`. Covers every cluster preference
-    /// list and slot (one of 64 shares of a list's clients) that has clients according to `weights`.
+    /// Simulates which cluster serves each client of `route` (a service in one address family), given the
+    /// node health in `snapshot`. Clients are grouped by their cluster preference order and hashed into 64
+    /// slots; only the slots that have clients according to `weights` are evaluated.
     pub(super) fn new(
         snapshot: &Snapshot,
         route: &ServiceRoute,
@@ -183,7 +184,8 @@ impl RouteAssignments {
         &self.served[usize::from(cluster.0)]
     }
 
-    /// Returns a cluster's share of all clients.
+    /// Returns the fraction of the service's IPv4 and IPv6 clients that are sent to healthy nodes of
+    /// `cluster`.
     pub(super) fn cluster_share(&self, cluster: ClusterId) -> ClientShare {
         let mut total = ClientShare::default();
         if let Some((_, slots)) = &self.clusters[usize::from(cluster.0)] {
@@ -216,8 +218,9 @@ impl RouteAssignments {
     }
 }
 
-/// Returns each node's share of all clients, for one cluster. The nodes in an answer get equal shares because
-/// their order rotates.
+/// Returns the fraction of a service's clients that each node of cluster `id` receives, by node index. The
+/// nodes in a DNS answer get equal parts because their order rotates. `has_clients` says whether IPv4 and
+/// IPv6 have known clients.
 pub(super) fn compute_node_shares(
     assignments: &RouteAssignments,
     snapshot: &Snapshot,

@@ -68,8 +68,9 @@ struct BaselineGroup<'s> {
 }
 
 impl<'s> ImpactBaseline<'s> {
-    /// Assigns all clients of a snapshot to clusters. `peak_utilization` is the load to assume for the
-    /// busiest cluster, as a fraction of its capacity.
+    /// Creates the starting point for failure simulations by computing which cluster serves each client in
+    /// the snapshot `before`. `demand` says how to estimate traffic, and `peak_utilization` is the load to
+    /// assume for the busiest cluster, as a fraction of its capacity.
     pub fn new(
         before: &'s Snapshot,
         locations: &LocationTable,
@@ -79,10 +80,10 @@ impl<'s> ImpactBaseline<'s> {
         ImpactBaseline::with_cached_weights(before, locations, demand, peak_utilization, |_, _| None)
     }
 
-    /// Builds a baseline for failure simulations from `other`, a snapshot of another configuration, by
-    /// assigning all its clients to clusters. Uses the same factor from client demand to load as this
-    /// baseline. `ImpactBaseline::new` would scale the load to that configuration's own busiest cluster, and
-    /// the two would not be comparable.
+    /// Builds the starting point for failure simulations of another configuration, by computing which cluster
+    /// serves each client in its snapshot `other`. Converts client traffic to load with the same factor as
+    /// `self`, so that the loads of both are comparable. `ImpactBaseline::new` would instead scale the load
+    /// to that configuration's own busiest cluster.
     pub fn build_comparable<'o>(&self, other: &'o Snapshot, locations: &LocationTable) -> ImpactBaseline<'o> {
         let find_weights = |map: &RoutingMap, ecs| {
             let is_same = |group: &&BaselineGroup<'_>| {
@@ -271,7 +272,8 @@ impl<'s> ImpactBaseline<'s> {
         all.filter(|(_, slot_demand)| slot_demand.iter().any(|demand| *demand > 0.0)).collect()
     }
 
-    /// Returns the query rate of a cluster's clients relative to the average client.
+    /// Returns how many DNS queries a client of `cluster` sends relative to the average client, which has a
+    /// rate of 1.
     fn query_rate(&self, cluster: ClusterId) -> f64 {
         self.query_rates[usize::from(cluster.0)]
     }
@@ -606,7 +608,8 @@ impl<'s> ImpactBaseline<'s> {
     }
 }
 
-/// Zeroes each demand value that is only a rounding error relative to `total`.
+/// Zeroes each estimated traffic value in `demand` that is so small relative to `total` that it can only be a
+/// floating-point rounding error.
 fn clear_rounding_errors(demand: &mut [f64], total: f64) {
     demand.iter_mut().filter(|demand| **demand < ROUNDING_TOLERANCE * total).for_each(|demand| *demand = 0.0);
 }

@@ -29,7 +29,8 @@ pub struct ClientArea {
 }
 
 impl ClientArea {
-    /// Reduces a location to its country and grid cell, either of which may be unknown.
+    /// Returns the map area that contains a client `location`: its country and its cell in a
+    /// latitude-longitude grid, either of which may be unknown.
     fn from_location(location: &GeoLocation) -> ClientArea {
         ClientArea { country: location.country, cell: location.point.and_then(WorldGridCell::from_point) }
     }

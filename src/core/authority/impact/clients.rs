@@ -71,9 +71,9 @@ fn select_queries_for_routes<'s>(
     queries
 }
 
-/// Finds sample clients of a route whose answer currently contains one of the `failed` addresses, each with a
-/// different cluster preference order. Each result is a client subnet (address and prefix length), or `None`
-/// for a query without ECS.
+/// Finds sample clients of `route` (a service in one address family) whose DNS answer currently contains one
+/// of the `failed` addresses, each with a different cluster preference order. Each result is the client
+/// subnet (address and prefix length) for `resolver` to send, or `None` for a query without ECS.
 fn find_affected_clients(
     snapshot: &Snapshot,
     route: &ServiceRoute,

@@ -177,16 +177,17 @@ impl AreaTotals {
         self.by_cluster.values().sum()
     }
 
-    /// Returns the cluster that serves the most clients. The outer `None` means that there are no clients,
-    /// the inner one that most get no healthy node.
+    /// Returns the cluster that serves the most clients in this part of the world map. Returns `None` if it
+    /// has no clients, and `Some(None)` if the largest group of them gets no healthy node.
     fn dominant_cluster(&self) -> Option<Option<ClusterId>> {
         self.by_cluster.iter().max_by(|a, b| a.1.total_cmp(b.1)).map(|(cluster, _)| *cluster)
     }
 }
 
 impl CoverageMap {
-    /// Changes the explanation for each cluster that is unused because others are always preferred, to add
-    /// that clients are geolocated only by country, which may be the cause.
+    /// Adds a hint to this map of which cluster serves where: clients are geolocated only by country. The
+    /// hint goes into the explanation of each cluster that gets no clients because others are always
+    /// preferred, since that may be the cause.
     pub fn with_country_only_hint(mut self) -> CoverageMap {
         let unused = self.clusters.iter_mut().filter_map(|served| served.unused.as_mut());
         unused.filter(|reason| **reason == UnusedReason::Outranked).for_each(|reason| {
@@ -296,8 +297,9 @@ impl CoverageMap {
     }
 }
 
-/// Explains why a cluster has almost no clients, given its health status in `pool`. `is_best` is whether it
-/// is the first choice of some clients.
+/// Returns why a cluster serves almost no clients, for example that it is down, drained or always less
+/// preferred than others. `pool` is its health status, and `is_best` whether it is the first choice of some
+/// clients.
 fn unused_reason(pool: &PoolSnapshot, is_best: bool) -> UnusedReason {
     match pool.pool.status {
         PoolStatus::Up if pool.failback_pending.is_some() => UnusedReason::FailbackPending,

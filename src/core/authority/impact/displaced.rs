@@ -117,8 +117,8 @@ impl ClientGroup {
         groups.into_iter().take(DYNAMIC_GROUPS_MAX).map(to_group).collect()
     }
 
-    /// Bundles `snapshot` with this group's steering settings and dynamic nodes, as needed to choose clusters
-    /// for the group's clients.
+    /// Returns a handle for choosing the clusters and addresses that this group of similarly steered services
+    /// or names gives its clients, with the node health in `snapshot`.
     pub(crate) fn view<'s>(&'s self, snapshot: &'s Snapshot) -> ServiceView<'s> {
         ServiceView { snapshot, route: &self.route, nodes: self.nodes.as_deref() }
     }

@@ -102,7 +102,8 @@ pub fn estimate_failover(before: &Snapshot, after: &Snapshot) -> FailoverEstimat
     FailoverEstimate { degraded: degraded.collect(), takeovers }
 }
 
-/// Returns the total weight of a cluster's nodes that are in rotation.
+/// Returns the sum of the configured weights of a cluster's nodes that currently appear in DNS answers,
+/// according to its health state `pools`.
 fn weight_in_rotation(cluster: &Cluster, pools: &ClusterPools) -> u32 {
     let nodes = cluster.nodes.iter().enumerate();
     let is_in_rotation =

@@ -35,8 +35,9 @@ impl ClientFlow {
         matches!(self.from, ClientAssignment::Healthy(_)) && !matches!(self.to, ClientAssignment::Healthy(_))
     }
 
-    /// Converts this tally of clients that move between two clusters to a report entry. If `is_estimated`,
-    /// latencies are derived from distance, and the entry also reports the added km.
+    /// Converts this total of the clients that a simulated failure moves from one cluster to another into a
+    /// report entry. `share` is their fraction of all clients. If `is_estimated`, latencies are derived from
+    /// distance, and the entry also reports the added km.
     pub(super) fn into_move(
         mut self,
         plan: &Plan,

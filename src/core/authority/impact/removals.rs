@@ -130,15 +130,17 @@ impl RemovalBaseline {
         baseline
     }
 
-    /// Returns whether `next`, the summary of a new configuration, changes which dynamic records a zone
-    /// serves. It may then serve fewer, so [`RemovalBaseline::add_dynamic_removals`] needs to read them.
+    /// Returns whether a reload changes the settings that decide which records stored by DNS UPDATE a zone
+    /// serves. `self` summarizes the old configuration, and `next` the new one. If so, the zone may serve
+    /// fewer records, so [`RemovalBaseline::add_dynamic_removals`] needs to read them.
     pub fn has_changed_dynamic_filters(&self, next: &RemovalBaseline) -> bool {
         self.dynamic.iter().any(|(zone, filter)| next.dynamic.get(zone) != Some(filter))
     }
 
-    /// Adds a message to `removals` if the new `plan` stops serving a large share of a dynamic zone's names
-    /// or of a cluster's dynamic addresses. Uses the same thresholds as for configured services and clusters.
-    /// `next` is the summary of what `plan` serves.
+    /// Adds a message to `removals` if the reloaded configuration `plan` stops serving a large share of a
+    /// zone's names or of a cluster's addresses that were stored by DNS UPDATE (`records`). Uses the same
+    /// thresholds as for configured services and clusters. `self` summarizes the old configuration, and
+    /// `next` the new one.
     pub fn add_dynamic_removals(
         &self,
         next: &RemovalBaseline,
@@ -240,7 +242,8 @@ fn describe_address_removal(cluster: &str, old: [usize; 2], new: [usize; 2]) -> 
     Some(format!("cluster {cluster} has {new} of {old} {} addresses left", family.name()))
 }
 
-/// Returns whether a name still has addresses or a CNAME, directly or through a wildcard.
+/// Returns whether an A or AAAA query for `name` still gets addresses or a CNAME under the compiled
+/// configuration `plan`, directly or through a wildcard.
 fn is_answered(plan: &Plan, name: &str) -> bool {
     let Ok(name) = Name::parse(name, None) else { return false };
     let found =

@@ -184,8 +184,9 @@ fn group_by_effects(services: &[ServiceImpact]) -> Vec<Vec<&ServiceImpact>> {
     groups
 }
 
-/// Appends a failure's effects on a service group to `out`, one per line: moved and unanswered clients,
-/// clusters below `min_nodes`, and clusters that lose nodes.
+/// Appends to `out` the report lines for how a simulated failure affects a group of services: clients that
+/// move or get no answer, clusters that fall below their minimum of healthy nodes (`min_nodes`), and clusters
+/// that lose nodes.
 fn write_service_effects(out: &mut String, affected: &ServiceImpact) {
     let (moves, others): (Vec<&FailoverMove>, Vec<&FailoverMove>) =
         affected.moves.iter().partition(|movement| movement.outcome == "answered");
@@ -215,12 +216,14 @@ fn write_service_effects(out: &mut String, affected: &ServiceImpact) {
     }
 }
 
-/// Formats the heading of the affected service group: its first few names, record type and policy.
+/// Formats the report heading for a group of services that a simulated failure affects: their first few
+/// names, record type and steering policy.
 fn format_impact_heading(affected: &ServiceImpact) -> String {
     format_heading(&affected.services, affected.family, &affected.policy)
 }
 
-/// Formats the heading of a service group: its first few names, record type and policy.
+/// Formats the report heading for a group of services: the first few names in `services`, the record type
+/// (`family`) and the name of their steering `policy`.
 pub(super) fn format_heading(services: &[String], family: &str, policy: &str) -> String {
     let names: Vec<&str> = services.iter().take(LISTED_SERVICES_MAX).map(String::as_str).collect();
     let more = services.len() - names.len();
@@ -239,9 +242,9 @@ fn format_failover_move(movement: &FailoverMove) -> String {
     text
 }
 
-/// Formats a move of clients between the two clusters in `keys`, with their share and added latency: `sin ->
-/// jkt  2.1% (IPv4 2.0%, IPv6 2.2%), added RTT: p50 12 ms, …`. An `outcome` other than `answered` is shown
-/// instead of the latency.
+/// Formats a report line for clients that move from the first cluster named in `keys` to the second, with
+/// their share and added latency: `sin -> jkt  2.1% (IPv4 2.0%, IPv6 2.2%), added RTT: p50 12 ms,
+/// …`. `outcome` labels what they get afterward; unless it is `answered`, it is shown instead of the latency.
 pub(super) fn format_move(
     keys: [&Option<String>; 2],
     outcome: &str,
@@ -258,8 +261,9 @@ pub(super) fn format_move(
     text
 }
 
-/// Returns the display text for a label that says what clients get, such as `answered`. Only the fail-open
-/// label is reworded; the labels themselves are released JSON values and cannot change.
+/// Returns the text that a failover report shows for an outcome `label`, which says what clients get, such as
+/// `answered`. Only the label for serving down nodes is reworded, to "fail open"; the labels themselves are
+/// released JSON values and cannot change.
 pub(super) fn describe_outcome(label: &str) -> &str {
     if label == FAIL_OPEN_LABEL { "fail open" } else { label }
 }
@@ -292,7 +296,8 @@ fn format_degraded_cluster(degraded: &DegradedCluster) -> String {
     format!("{share} of the answers for cluster {cluster} included a failed node{busiest}")
 }
 
-/// Formats a client share as percentages: overall, by address family and, if known, of the queries.
+/// Formats a fraction of all clients as percentages, overall, by address family and, if known, of the
+/// queries: `2.1% (IPv4 2.0%, IPv6 2.2%; 3.0% of queries)`.
 pub(super) fn format_share(share: &ShareBreakdown) -> String {
     let queries = share.queries.map(|queries| format!("; {} of queries", format_percent(queries)));
     let (ipv4, ipv6) = (format_percent(share.ipv4), format_percent(share.ipv6));

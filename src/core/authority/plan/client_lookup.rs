@@ -27,8 +27,9 @@ pub struct ClientMapping<'p> {
 }
 
 impl Plan {
-    /// Determines which client a query on `route` is answered for: its client subnet, if usable, or else the
-    /// resolver `peer`.
+    /// Determines which address identifies the client of a query: the ECS `subnet` if it is usable, or else
+    /// the resolver `peer`. The subnet is ignored if ECS is off in `route` (the service's steering settings)
+    /// or the resolver is distrusted.
     #[inline]
     pub fn identify_client(
         &self,
@@ -169,9 +170,10 @@ impl Plan {
     }
 }
 
-/// Returns the index of the cluster preference list for a client subnet: `subnet_list`, or the list of the
-/// resolver `peer` if only the resolver has a known location. Node selection, traffic split and ECS scope
-/// still follow the subnet, so that the clients of a large resolver stay spread over the nodes.
+/// Returns the index of the cluster preference list to use for a query with ECS. This is `subnet_list`, the
+/// list of the client subnet, unless only the resolver `peer` has a known location, in which case it is the
+/// resolver's list. Node selection, traffic split and ECS scope still follow the subnet, so that the clients
+/// of a large resolver stay spread over the nodes.
 #[cold]
 #[inline(never)]
 fn select_located_list(policy_map: &PolicyMap, subnet_list: u32, peer: &IpAddr) -> u32 {

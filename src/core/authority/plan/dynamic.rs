@@ -64,7 +64,8 @@ impl DynamicService {
         self.clusters.iter().find(|(key, _)| **key == *writer).map(|(_, id)| *id)
     }
 
-    /// Returns whether `name` matches the service's pattern.
+    /// Returns whether `name` matches this service's name pattern, which is an exact name or a wildcard such
+    /// as `*.example.com` that covers all names below it.
     fn matches_name(&self, name: &Name) -> bool {
         let Some(suffix) = self.pattern.as_wire().strip_prefix(b"\x01*") else {
             return *name == self.pattern;
@@ -112,8 +113,9 @@ impl DynamicZoneConfig {
             .collect()
     }
 
-    /// Returns the index in [`DynamicZoneConfig::services`] of the service for `name`: an exact match, else
-    /// the longest matching pattern, else the default.
+    /// Returns which service (set of steering settings) of this dynamic zone applies to `name`, as an index
+    /// into [`DynamicZoneConfig::services`]: an exact match, else the longest matching wildcard, else the
+    /// default.
     pub(crate) fn find_service_index(&self, name: &Name) -> usize {
         let matching =
             self.services.iter().enumerate().skip(1).filter(|(_, service)| service.matches_name(name));
@@ -122,9 +124,9 @@ impl DynamicZoneConfig {
         best.map_or(0, |(index, _)| index)
     }
 
-    /// Returns the IDs of the clusters that hold the nodes registered by DNS UPDATE in this zone, each with
-    /// the configured name of the cluster that sends those updates. One sender can have several IDs, for
-    /// different services.
+    /// Returns the IDs of the internal clusters that hold the addresses registered in this zone by DNS
+    /// UPDATE, each with the configured name of the cluster that sends those updates. A sending cluster can
+    /// have several IDs, because different services may keep its addresses apart.
     pub(crate) fn inventory_clusters(&self) -> BTreeMap<ClusterId, &Arc<str>> {
         self.services.iter().flat_map(|service| &service.clusters).map(|(key, id)| (*id, key)).collect()
     }
@@ -184,7 +186,7 @@ impl Plan {
         self.served_zones.get(zone as usize)?.dynamic.as_deref()
     }
 
-    /// Returns whether any zone is dynamic.
+    /// Returns whether any configured zone is dynamic, that is, accepts DNS UPDATE (RFC 2136).
     pub fn has_dynamic_zone(&self) -> bool {
         self.served_zones.iter().any(|zone| zone.dynamic.is_some())
     }

@@ -14,7 +14,8 @@ use crate::steering::service::{AllDownAction, Ipv6Mode, Service};
 use crate::topology::cluster::{CheckId, Cluster, ClusterId, Node, StaticOverride};
 
 impl Plan {
-    /// Returns the zones, services, policies, checks, clusters and maps as JSON, with the given commit.
+    /// Returns this compiled configuration as JSON: its zones, services, steering policies, health checks,
+    /// clusters and client-to-cluster maps, and the git `commit` that it was loaded from.
     pub fn to_json(&self, commit: Option<&GitCommit>) -> Value {
         let list = |values: Vec<Value>| Value::Array(values);
         json!({
@@ -35,7 +36,7 @@ impl Plan {
         clusters.iter().map(|id| &*self.inventory.cluster(*id).key).collect()
     }
 
-    /// Returns the configured name of `check`, if there is a check.
+    /// Returns the configured name of the health check with the ID `check`, or `None` if `check` is `None`.
     fn check_name(&self, check: Option<CheckId>) -> Option<&str> {
         check.map(|id| &*self.checks[usize::from(id.0)].key)
     }

@@ -586,8 +586,9 @@ fn build_service_groups(
     groups.into_values().collect()
 }
 
-/// Builds the fail-open answers for when all nodes are down: the addresses for each slot (one of 64 equal
-/// shares of the clients), indexed by cluster and then by entry of `kinds`.
+/// Precomputes the answers that are served when all nodes are down (fail open): the addresses for each of the
+/// 64 hash slots that clients are divided into. The result is indexed by cluster and then by entry of
+/// `kinds`, the node selection settings (such as address family and addresses per answer) in use.
 fn build_serve_all_sets(
     assignments: &[[AddressAssignment; 2]],
     kinds: &[PoolKind],

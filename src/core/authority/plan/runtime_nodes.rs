@@ -81,9 +81,9 @@ impl Plan {
         self.targets.extend(cluster_targets);
     }
 
-    /// Sets the host names that health probes of a dynamic node use, if it has any: the load balancer name
-    /// that they resolve, and the host that they request. `networks` are the private networks that the name
-    /// may resolve to.
+    /// Sets the host names with which a health check probes `target`, a node registered by DNS UPDATE, if it
+    /// has any: the load balancer name to resolve, and the host to request. `networks` are the private
+    /// networks that the name may resolve to.
     fn set_probe_hostnames(&self, target: &mut ProbeTarget, networks: &Arc<[Prefix]>) {
         let node = &self.inventory.cluster(target.cluster).nodes[usize::from(target.node)];
         let Some(address) = node.addresses.iter().find(|address| address.ip == target.spec.key.address)

@@ -42,7 +42,8 @@ impl Plan {
         }
     }
 
-    /// Returns the index of the dynamic zone that a lookup result points to, if any.
+    /// Returns the index of the dynamic (DNS UPDATE) zone that answers a query, given the result of looking
+    /// up its name. Returns `None` if the answer does not come from a dynamic zone.
     pub(crate) fn dynamic_zone_for_lookup(&self, lookup: LookupResult) -> Option<u32> {
         match lookup {
             LookupResult::Binding(binding) => {

@@ -72,8 +72,9 @@ pub(super) struct ServiceCompiler<'p> {
 }
 
 impl ServiceCompiler<'_> {
-    /// Compiles a service of the zone with index `zone` and apex `origin`, and stores its steering settings
-    /// for each address family. Returns the names that the service answers.
+    /// Compiles a service (a name whose answers depend on client location and node health) of the zone with
+    /// index `zone` and apex `origin`, and stores its steering settings for each address family. Returns the
+    /// names to add to the zone for it.
     pub(super) fn add_service(&mut self, input: ServiceInput, zone: u32, origin: &Name) -> Vec<SteeredName> {
         let ServiceInput { service, bindings } = input;
         let id = ServiceId(self.services.len() as u32);
@@ -141,8 +142,10 @@ impl ServiceCompiler<'_> {
         std::iter::once(service_name).chain(binding_names).collect()
     }
 
-    /// Builds the zone entries of a service that may send clients to external targets such as CDNs: a steered
-    /// CNAME at its own name, and a generated name with addresses for each cluster that has nodes.
+    /// Builds the zone entries of a service that may send clients to a CDN: a CNAME at its own name whose
+    /// target is chosen per client, and a generated name with addresses for each cluster that has its own
+    /// nodes. `routes` are the IDs of its IPv4 and IPv6 steering settings, `route` that of the CNAME, and
+    /// `bindings` its HTTPS, SVCB and SRV answers.
     fn build_alias_names(
         &mut self,
         service: &Service,

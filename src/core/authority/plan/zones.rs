@@ -45,8 +45,9 @@ pub struct ServedZone {
 }
 
 impl ServedZone {
-    /// Returns whether the server generates the zone's serials because its versions change between loads:
-    /// they follow health, are written by UPDATE, or have signatures that expire.
+    /// Returns whether the server generates the zone's SOA serials instead of using the zone file's. It does
+    /// if what secondaries transfer changes between reloads: the records follow node health, are written by
+    /// DNS UPDATE, or have signatures that expire.
     pub fn has_generated_serials(&self) -> bool {
         let changes_between_loads = self.dnssec.is_some() || self.dynamic.is_some();
         self.secondaries.follows_health || changes_between_loads && !self.secondaries.grants.is_empty()
@@ -78,7 +79,8 @@ pub struct TransferGrant {
 }
 
 impl TransferGrant {
-    /// Returns whether the grant applies to a client with this address and TSIG signer.
+    /// Returns whether this zone transfer permission applies to a client with the address `peer` whose query
+    /// was signed by the TSIG key of `signer`, if any.
     pub(crate) fn allows_client(&self, peer: IpAddr, signer: Option<&TsigSigner>) -> bool {
         let key_matches =
             self.key.as_ref().is_none_or(|key| signer.is_some_and(|signer| signer.key_name() == key));

@@ -20,8 +20,8 @@ use crate::topology::cluster::{ClusterId, IpFamily};
 const RECOVERY_WAIT_MAX: Duration = Duration::from_secs(30);
 
 impl Publisher {
-    /// Updates which service groups have all of their clusters down and which have just recovered, and
-    /// records an event for each change.
+    /// Updates which groups of services have all of their clusters down and which have just recovered from
+    /// that, and records an event for each change. A group consists of services that always fail together.
     pub(super) fn update_all_down(&mut self, now: Instant) {
         for index in 0..self.plan.groups.len() {
             let group = &self.plan.groups[index];

@@ -33,7 +33,8 @@ pub(super) struct PendingReplacement {
 }
 
 impl Publisher {
-    /// Sets whether the server may be missing dynamic records that other fleet members have.
+    /// Sets whether this server may still be missing records that the other nameservers of its fleet have
+    /// received by DNS UPDATE.
     pub(super) fn set_catching_up(&mut self, is_catching_up: bool) {
         self.needs_publish |= self.dynamic.is_catching_up != is_catching_up;
         for zones in
@@ -43,9 +44,9 @@ impl Publisher {
         }
     }
 
-    /// Applies RRset writes from accepted DNS UPDATEs to the dynamic zones. `head` is the journal position
-    /// that includes them. The plan changes only if a write gives a cluster a new address or removes an
-    /// address's last name.
+    /// Applies RRset writes from accepted DNS UPDATEs to the dynamic zones. `head` is the position in the
+    /// update journal that includes them. The clusters' nodes are rebuilt only if a write gives a cluster a
+    /// new address or removes the last name that uses an address.
     pub(super) fn apply_dynamic_writes(&mut self, writes: &[Arc<RrsetWrite>], head: u64, now: Instant) {
         let names = writes.iter().map(|write| (&write.key.zone, &write.key.owner));
         let before: BTreeMap<_, _> =
@@ -143,8 +144,8 @@ impl Publisher {
         true
     }
 
-    /// Returns whether a dynamic name's `nodes` include one with a known health status in each of their
-    /// clusters and address families.
+    /// Returns whether health check results exist for the `nodes` registered for a name in `zone` by DNS
+    /// UPDATE: at least one node in each of their clusters and address families has a known status.
     fn is_probed(&self, zone: &Name, nodes: &NodeSet) -> bool {
         let mut pools = self.find_node_set_pools(zone, nodes).into_iter();
         pools.all(|(cluster, family, health)| {

@@ -11,8 +11,10 @@ use crate::health::failback::{FailbackRecords, FailbackTracker, PoolName, PoolSu
 use crate::health::overrides::NodeSelector;
 use crate::topology::cluster::{Cluster, ClusterId, FailbackMode};
 
-/// Returns the key (cluster, check and address family) under which manual failback of `cluster` is tracked
-/// for the services of this `kind`, or `None` if its clients return automatically after a failure.
+/// Returns the key (cluster, health check and address family) for tracking that a failed `cluster` stays out
+/// of rotation until an operator releases it (manual failback). `kind` holds the services' health check,
+/// family and failback settings. Returns `None` if clients return automatically, or if there is no health
+/// check.
 pub(super) fn manual_failback_pool(plan: &Plan, cluster: &Cluster, kind: &PoolKind) -> Option<PoolName> {
     let is_manual = [cluster.failback, kind.failback].contains(&FailbackMode::Manual);
     let check = kind.effective_check(cluster).filter(|_| is_manual)?;
@@ -35,8 +37,9 @@ impl Publisher {
         &self.failbacks
     }
 
-    /// Returns the failed clusters with manual failback whose clients could return if an operator ran
-    /// `steerdns clear` on `target`. Empty unless `target` selects entire clusters.
+    /// Returns the clusters that `steerdns clear` on `target` would release: those that have failed and are
+    /// configured to stay out of rotation until an operator allows clients back (manual failback). Empty
+    /// unless `target` selects entire clusters.
     pub fn releasable_clusters(&self, target: &NodeSelector) -> Vec<ClusterId> {
         let failed = self.failbacks.failed_clusters();
         let is_selected = |id: &ClusterId| {
@@ -48,14 +51,14 @@ impl Publisher {
         self.plan.inventory.ids().filter(is_selected).collect()
     }
 
-    /// Returns whether a cluster with manual failback is up again, but its clients cannot return until an
-    /// operator releases it.
+    /// Returns whether cluster `id` has recovered from a failure but gets no clients back until an operator
+    /// releases it (manual failback).
     pub fn is_held_back(&self, id: ClusterId) -> bool {
         self.pools[usize::from(id.0)].failback_pending_since().is_some()
     }
 
-    /// Lets clients return to the failed clusters with manual failback that `target` matches, after an
-    /// operator has cleared them.
+    /// Lets clients return to the clusters that `target` selects, if they have failed and were waiting for an
+    /// operator to release them (manual failback). Called when the operator does so.
     pub(super) fn release_failback(&mut self, target: &NodeSelector, now: Instant) {
         let selected: Vec<ClusterId> = self.releasable_clusters(target);
         let inventory = &self.plan.inventory;
@@ -65,8 +68,8 @@ impl Publisher {
         self.dirty.extend(selected);
     }
 
-    /// Adopts the fleet majority's view of which clusters with manual failback have failed and await an
-    /// operator's release.
+    /// Synchronizes with the other nameservers of the fleet which clusters have failed and must wait for an
+    /// operator's release before clients return (manual failback). Adopts the majority's view.
     pub(super) fn reconcile_failbacks(&mut self, now: Instant) {
         let others: Vec<&FailbackRecords> =
             self.fleet.quorum.peers.iter().map(|peer| &*peer.failbacks).collect();
@@ -80,9 +83,9 @@ impl Publisher {
         self.changes.failbacks_changed |= !changed.is_empty();
     }
 
-    /// Updates the manual failback state of cluster `id`. `strengths` says, for each check and address
-    /// family, whether it has enough working nodes. Records an event if its clients must now wait for an
-    /// operator or may return.
+    /// Updates whether cluster `id` has failed and must wait for an operator's release before its clients
+    /// return (manual failback), and records an event if the wait starts or ends. `strengths` says, for each
+    /// health check and address family, whether the cluster has enough working nodes.
     pub(super) fn update_failback_state(
         &mut self,
         id: ClusterId,
@@ -104,8 +107,8 @@ impl Publisher {
         }
     }
 
-    /// Drops the manual failback state of each cluster, check and address family that does not use manual
-    /// failback in the active configuration.
+    /// Discards the stored failure state of each cluster, health check and address family that the active
+    /// configuration no longer keeps out of rotation until an operator releases it (manual failback).
     pub(super) fn prune_failbacks(&mut self) {
         let (plan, mut pools) = (&self.plan, BTreeSet::new());
         for cluster in &plan.inventory.clusters {

@@ -153,7 +153,9 @@ impl Publisher {
         Publisher::with_journal(&plan, &RecordJournal::default(), saved, now)
     }
 
-    /// Like [`Publisher::new`], but also restores the dynamic zone records from `journal`.
+    /// Creates the publisher, which owns the mutable serving state, like [`Publisher::new`], and restores the
+    /// dynamic zones from `journal`, the stored DNS UPDATE writes. `saved` holds the health states from
+    /// before the restart.
     pub fn with_journal(
         plan: &Arc<Plan>,
         journal: &RecordJournal,
@@ -164,8 +166,9 @@ impl Publisher {
         Publisher::with_dynamic_zones(dynamic.plan_with_dynamic_nodes(plan), Arc::new(dynamic), saved, now)
     }
 
-    /// Creates a publisher in the warm-up phase, in which it awaits the first probe results. `saved` holds
-    /// the health verdicts of a previous run. `plan` must already contain the nodes that `dynamic` defines.
+    /// Creates the publisher, which owns the mutable serving state, in the warm-up phase in which it awaits
+    /// the first health probe results. `saved` holds the health states of a previous run. The compiled
+    /// configuration `plan` must already contain the nodes registered by DNS UPDATE in `dynamic`.
     fn with_dynamic_zones(
         plan: Arc<Plan>,
         dynamic: Arc<DynamicZones>,
@@ -343,12 +346,13 @@ impl Publisher {
         &self.overrides
     }
 
-    /// Returns the records of dynamic zones.
+    /// Returns the zones that accept DNS UPDATE, with their current records.
     pub fn dynamic_zones(&self) -> &DynamicZones {
         &self.dynamic
     }
 
-    /// Returns all targets to probe: those of the active configuration and those of a pending reload.
+    /// Returns the addresses that this nameserver must health-check, both for the active configuration and
+    /// for a reloaded one that is waiting to be activated.
     pub fn build_probe_list(&self) -> ProbeList {
         let (mut targets, mut distrust) = (Vec::new(), &self.plan.isolation);
         if let Some(PendingReload { plan, health, probe_shares: shares, .. }) = &self.pending_reload {
@@ -379,8 +383,9 @@ impl Publisher {
         &self.health
     }
 
-    /// Does the periodic work, at most once a second: adopts the fleet majority's manual failback state, and
-    /// schedules status details that do not affect answers, such as load reports, for the next snapshot.
+    /// Does the periodic work, at most once a second. Adopts the majority view among the nameservers of which
+    /// failed clusters await an operator's release, and schedules status details that do not affect answers,
+    /// such as load reports, for the next snapshot.
     fn refresh_status(&mut self, now: Instant) {
         if now < self.next_status_refresh {
             return;

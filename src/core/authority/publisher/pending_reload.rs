@@ -41,8 +41,8 @@ impl PendingReload {
         PendingReload { plan, dynamic, health, probe_shares, deadline: now + WARMUP_MAX }
     }
 
-    /// Returns whether the reload would replace a cluster that is in rotation with one that has no probe
-    /// results and has the same key or location.
+    /// Returns whether activating the reloaded configuration now would replace a healthy cluster with one of
+    /// the same name or location that has no health probe results yet.
     pub(super) fn would_replace_healthy_cluster(
         &self,
         active_plan: &Plan,

@@ -48,8 +48,9 @@ pub(super) struct BuiltPools {
     pub(super) strengths: Vec<(PoolName, PoolSufficiency)>,
 }
 
-/// Builds a cluster's pools (the addresses in rotation for each check and address family) from health
-/// verdicts and overrides, and the status of its probe `targets`.
+/// Computes which addresses of cluster `id` are in rotation, for each health check and address family, from
+/// health check results and operator overrides. Also collects the status of each of its probed addresses
+/// (`targets`).
 pub(super) fn build_cluster_pools(
     input: &PoolInputs<'_>,
     id: ClusterId,
@@ -95,8 +96,9 @@ pub(super) fn build_cluster_pools(
     BuiltPools { pools: ClusterPools { pools, targets, overrides: effective }, next_step: next, strengths }
 }
 
-/// Returns whether the probe target's node is in rotation in any of the cluster's `pools` (its address sets
-/// per check and family) that depends on the target's check.
+/// Returns whether the node that `target` probes currently appears in DNS answers that depend on this probe's
+/// health check and address family. `pools` holds the cluster's serving state for each combination of check
+/// and family.
 fn is_in_rotation(plan: &Plan, cluster: &Cluster, pools: &[PoolSnapshot], target: &ProbeTarget) -> bool {
     plan.pool_kinds.iter().zip(pools).any(|(kind, pool)| {
         kind.family == target.family()
@@ -153,9 +155,10 @@ impl PoolMembers {
     }
 }
 
-/// Builds one pool of a cluster: its status and answers for the check and address family of `kind`. Also
-/// returns the time of its next slow start step and, for manual failback, its name and whether it has enough
-/// working nodes.
+/// Computes a cluster's status and DNS answers for one health check and address family (`kind`), given its
+/// addresses in `members`. Also returns when a recovering node next gets more traffic (slow start). If an
+/// operator must release the cluster after a failure (manual failback), the third value is its tracking key
+/// and whether it has enough working nodes.
 fn build_pool(
     input: &PoolInputs<'_>,
     id: ClusterId,
@@ -240,8 +243,9 @@ fn build_pool(
     (pool, next_step, strength)
 }
 
-/// Classifies whether a pool (a cluster's addresses under one check and family) has enough working nodes to
-/// meet `min_nodes`, for manual failback. `working` is the mask of addresses that count as up.
+/// Classifies whether a cluster has at least `min_nodes` working nodes under one health check and address
+/// family, to detect a failure after which an operator must release it (manual failback). `working` is the
+/// bit mask of its addresses that count as up.
 fn classify_pool_strength(health: &PoolHealth, working: u128) -> PoolSufficiency {
     let (eligible, checked) = (health.overrides.eligible_members(), &health.check_results);
     let is_enough = |set: u128| health.count_nodes(set) >= usize::from(health.min_nodes).max(1);
@@ -287,9 +291,10 @@ fn build_member_masks(verdicts: &[MemberVerdict], region: Option<u8>) -> MemberM
     masks
 }
 
-/// Returns the [slow starts](PoolHealth::slow_starts) in progress among the addresses in the mask `up`, each
-/// as its mask bit and the number of slots (64ths of the clients) that it accepts so far. Also returns when
-/// the next one gains a slot. `released_at` is when an operator released all of them for failback.
+/// Returns the recovered addresses in the bit mask `up` whose traffic is still ramping up over `duration`
+/// ([slow start](PoolHealth::slow_starts)), each as its mask bit and how many 64ths of the clients it accepts
+/// so far. Also returns the time of the next increase. `released_at` is when an operator returned the whole
+/// cluster to rotation, which also starts the ramp.
 fn compute_slow_starts(
     verdicts: &[MemberVerdict],
     up: u128,

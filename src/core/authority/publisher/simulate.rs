@@ -28,8 +28,9 @@ impl Publisher {
         publisher
     }
 
-    /// Returns the service groups whose clusters are all down, and the clusters that are below `min_nodes`,
-    /// in `after` but not now. `after` comes from [`Publisher::simulate_failure`].
+    /// Returns what a simulated failure would newly take down: the groups of services with no cluster left,
+    /// and the clusters with fewer healthy nodes than `min_nodes`. `after` is the snapshot from
+    /// [`Publisher::simulate_failure`], which is compared with the current state.
     pub fn find_new_outages(&self, after: &Snapshot) -> (Vec<&ServiceGroup>, Vec<ClusterId>) {
         let newly_down =
             self.all_down.iter().zip(&after.all_down).map(|(was_down, is_down)| !was_down && *is_down);

@@ -61,8 +61,8 @@ pub fn describe_load_reporting(plan: &Plan) -> Option<String> {
     })
 }
 
-/// Returns, for each cluster, whether it is configured to report load, either through its checks or with a
-/// push token.
+/// Returns, by cluster ID, whether the cluster's nodes are expected to report their load: its health checks
+/// read the load, or an API token for pushing load reports is configured.
 fn load_reporting_clusters(plan: &Plan) -> Vec<bool> {
     let reports = |id: ClusterId| {
         let mut targets = plan.targets.iter().filter(|target| target.cluster == id);
@@ -166,7 +166,8 @@ impl SimulatedBalancer {
         snapshot
     }
 
-    /// Generates the load reports that nodes would send, for the clusters that report load.
+    /// Generates the utilization reports that nodes would send, given each cluster's simulated load and
+    /// capacity (by cluster ID). Skips clusters that are not configured to report load.
     fn simulate_load_reports(
         &self,
         snapshot: &Snapshot,

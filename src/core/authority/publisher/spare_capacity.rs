@@ -46,8 +46,9 @@ impl SpareCapacity<'_> {
     }
 }
 
-/// Returns the clusters whose usable nodes all fail most of their probes, for some check and address family.
-/// Their clients go elsewhere as long as there is spare capacity.
+/// Returns the clusters whose usable nodes all fail most of their health probes, under some health check and
+/// address family. Their clients go to other clusters as long as those have spare capacity. `pools` is the
+/// health state of all clusters, by cluster ID.
 pub(super) fn mostly_failing_clusters(pools: &[Arc<ClusterPools>]) -> Vec<ClusterId> {
     let is_mostly_failing = |pools: &Arc<ClusterPools>| pools.pools.iter().any(|pool| pool.is_mostly_failing);
     (0..)

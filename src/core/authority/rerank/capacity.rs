@@ -33,9 +33,10 @@ pub(super) fn compute_availability(snapshot: &Snapshot) -> Vec<ClusterAvailabili
 }
 
 impl ClusterAvailability {
-    /// Computes the fraction of a cluster's capacity that is in rotation, per node and overall. A node's
-    /// health can differ by check and address family, so this is a weighted mean over `kinds`: the index of
-    /// each such combination that uses the cluster, with its client demand.
+    /// Computes the fraction of a cluster's capacity that is in rotation, per node and overall, from its
+    /// health state `pools`. A node's health can differ by health check and address family, so this is a mean
+    /// over the combinations that services use, weighted by traffic. `kinds` has the index and client traffic
+    /// of each combination.
     fn new(
         plan: &Plan,
         cluster: &Cluster,

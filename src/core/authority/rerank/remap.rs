@@ -95,8 +95,9 @@ struct ServiceGroupKey<'p> {
 }
 
 impl<'p> ServiceGroupKey<'p> {
-    /// Identifies a service group by its policy name, check name, addresses per answer and address family.
-    /// Unlike IDs, these stay the same across reloads.
+    /// Creates a key that identifies a group of identically steered services by its policy name, health check
+    /// name, addresses per answer and address family. Unlike IDs, these stay the same across configuration
+    /// reloads.
     fn new(plan: &'p Plan, group: &ServiceGroup) -> ServiceGroupKey<'p> {
         let kind = &plan.pool_kinds[usize::from(group.kind)];
         let check = kind.check.map(|id| &*plan.checks[usize::from(id.0)].key);

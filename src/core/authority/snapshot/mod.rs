@@ -93,8 +93,9 @@ impl ClusterPools {
         matching.fold(0, |mask, state| mask | 1u128.checked_shl(state.target.member.into()).unwrap_or(0))
     }
 
-    /// Returns the earliest failure time among the cluster's pools that [await manual
-    /// failback](PoolSnapshot::failback_pending), or `None` if none does.
+    /// Returns when this cluster failed, if it is [waiting for an operator](PoolSnapshot::failback_pending)
+    /// to let clients return, or else `None`. If it is waiting for several health checks or address families,
+    /// returns the earliest time.
     pub fn failback_pending_since(&self) -> Option<Instant> {
         self.pools.iter().filter_map(|pool| pool.failback_pending).min()
     }
@@ -205,7 +206,8 @@ pub struct Snapshot {
 }
 
 impl Snapshot {
-    /// Creates a Snapshot in which every node is up, except those that overrides exclude.
+    /// Creates a snapshot (the immutable state that queries are answered from) of the compiled configuration
+    /// `plan` in which every node is up, except those that configured overrides, such as drains, exclude.
     pub fn all_up(plan: Arc<Plan>) -> Snapshot {
         let clusters = plan.inventory.clusters.iter().zip(&plan.assignments).zip(&plan.serve_all);
         let pools = clusters.map(|((cluster, assignments), sets_by_kind)| {
@@ -265,10 +267,12 @@ impl Snapshot {
         self.zone_version(zone).map_or_else(file_serial, |version| version.serial())
     }
 
-    /// Chooses the cluster that serves a client.
+    /// Chooses the cluster that serves a client of `route` (a service in one address family), from the
+    /// client's cluster preference order in `mapping` and the clusters' current health.
     ///
     /// # Errors
-    /// The client gets no address.
+    ///
+    /// Fails if the client gets no address. The reason says whether to answer NODATA or SERVFAIL.
     #[inline]
     pub fn choose_cluster(
         &self,
@@ -311,9 +315,10 @@ impl Snapshot {
         }
     }
 
-    /// Chooses a cluster in the rare cases of [`Snapshot::choose_cluster_in_pools`]: none of the client's
+    /// Chooses a client's cluster in the rare cases of [`Snapshot::choose_cluster_in_pools`]: none of its
     /// clusters is usable (`normal_choice` is `None`), or some service has just recovered from a total
     /// outage. `ranked` is the client's configured cluster preference order, and `list` its current one.
+    /// `pool` returns a cluster's availability, and `nodes` is set for a name registered by DNS UPDATE.
     #[cold]
     fn choose_during_outage(
         &self,
@@ -332,10 +337,10 @@ impl Snapshot {
         }
     }
 
-    /// Chooses a client's cluster like [`Snapshot::choose_cluster_in_pools`], but `home_cluster` is set if
-    /// the queried name is a CNAME target generated for that cluster. Chooses that cluster while it is up,
-    /// and otherwise the client's next cluster with its own nodes (not a CDN), because a cached CNAME may
-    /// still lead to the name.
+    /// Chooses the cluster that serves a client, like [`Snapshot::choose_cluster_in_pools`], but prefers
+    /// `home_cluster`, which is set if the queried name is a CNAME target generated for that cluster. If it
+    /// is not up, chooses the client's next cluster that has its own nodes (not a CDN), because a cached
+    /// CNAME may still lead to the name.
     ///
     /// # Errors
     /// The client gets no address.
@@ -494,15 +499,17 @@ impl Snapshot {
     }
 }
 
-/// Returns the slot (one of a cluster's 64 precomputed address sets) that a client gets. Without a client
-/// subnet it advances with `rotation`, unless the route is sticky.
+/// Returns which of a cluster's 64 precomputed address sets a client gets. This is the client's hash `slot`,
+/// advanced by the round-robin counter `rotation` unless the query has an ECS subnet or the service (`route`)
+/// is configured as sticky.
 #[inline(always)]
 fn rotate_slot(route: &ServiceRoute, slot: u8, address_source: AddressSource, rotation: u32) -> u8 {
     let rotates = !route.sticky && !matches!(address_source, AddressSource::Subnet { .. });
     if rotates { slot.wrapping_add(rotation as u8) } else { slot }
 }
 
-/// Returns a cluster's status on a route, and which slots (64 equal shares of the clients) it accepts.
+/// Returns a cluster's health status for `route` (a service in one address family), and which of the 64 hash
+/// slots that clients are divided into it accepts. `pools` is the health state of all clusters.
 #[inline]
 fn lookup_pool(pools: &[Arc<ClusterPools>], route: &ServiceRoute, cluster: ClusterId) -> PoolAvailability {
     pools[usize::from(cluster.0)].pools[usize::from(route.kind)].pool
@@ -513,18 +520,20 @@ fn lookup_pool(pools: &[Arc<ClusterPools>], route: &ServiceRoute, cluster: Clust
 pub struct SnapshotCell(ArcSwap<Snapshot>);
 
 impl SnapshotCell {
-    /// Creates the cell with an initial Snapshot.
+    /// Creates the cell through which worker threads read the current snapshot (the immutable state that
+    /// queries are answered from), starting with `snapshot`.
     pub fn new(snapshot: Snapshot) -> SnapshotCell {
         SnapshotCell(ArcSwap::from_pointee(snapshot))
     }
 
-    /// Returns the current Snapshot. Load it once per batch and pass it along.
+    /// Returns the current snapshot, the immutable state that queries are answered from. Load it once per
+    /// batch of queries and pass it along.
     pub fn load(&self) -> arc_swap::Guard<Arc<Snapshot>> {
         self.0.load()
     }
 
-    /// Publishes a new Snapshot and returns the previous one, so that the caller can drop it off the query
-    /// path.
+    /// Atomically replaces the snapshot that queries are answered from. Returns the previous one, so that the
+    /// caller can drop it off the query path.
     pub fn replace(&self, snapshot: Arc<Snapshot>) -> Arc<Snapshot> {
         self.0.swap(snapshot)
     }

@@ -130,13 +130,14 @@ struct EquivalentNames<'s> {
 }
 
 impl<'s> EquivalentNames<'s> {
-    /// Creates an empty group for dynamic names that are steered alike because they share `nodes`.
+    /// Creates an empty group for names registered by DNS UPDATE that send their clients to the same
+    /// clusters. `nodes`, the servers behind one of the names, represents the group.
     fn new(nodes: &'s Arc<NodeSet>) -> EquivalentNames<'s> {
         EquivalentNames { nodes, names: BTreeSet::new(), count: 0 }
     }
 
-    /// Adds the dynamic names that are served by `nodes`, according to `index`, to this group. Counts all of
-    /// them, but keeps only the first `LISTED_NAMES_MAX` for display.
+    /// Adds to this group the names that were registered by DNS UPDATE with exactly these `nodes` (servers),
+    /// according to `index`. Counts all of them, but keeps only the first `LISTED_NAMES_MAX` for display.
     fn add_names(&mut self, nodes: &NodeSet, index: &'s NameIndex) {
         let (names, count) = index.names_with_nodes(nodes);
         self.names.extend(names.take(LISTED_NAMES_MAX));
@@ -169,8 +170,9 @@ impl<'s> ZoneNameGrouper<'s> {
         found
     }
 
-    /// Returns whether a dynamic endpoint of cluster `id` is not fully healthy for some client in any of the
-    /// snapshots, or did not become a node because the cluster has too many addresses.
+    /// Returns whether `endpoint`, an address or load balancer that cluster `id` registered by DNS UPDATE, is
+    /// not fully healthy for some client in any of the snapshots being compared. Also `true` if it is not
+    /// served because the cluster has too many addresses.
     fn is_impaired(&self, service: &DynamicService, id: ClusterId, endpoint: &NodeEndpoint) -> bool {
         let member = endpoint.member_index(self.snapshots[0].plan.inventory.cluster(id));
         let (Some(member), Some(route)) = (member, self.service_route(service, endpoint.family())) else {
@@ -182,8 +184,9 @@ impl<'s> ZoneNameGrouper<'s> {
         })
     }
 
-    /// Merges the dynamic names that use these node `sets` into groups that behave alike: the same service,
-    /// clusters and address families, and the same health state in each of those clusters.
+    /// Groups the names registered by DNS UPDATE for these `sets` of nodes (servers), so that each group can
+    /// be evaluated once. Names are grouped if they have the same service, clusters and address families, and
+    /// the same health state in each of those clusters.
     fn merge_by_state(
         &self,
         sets: &BTreeSet<&'s Arc<NodeSet>>,
@@ -211,7 +214,9 @@ impl<'s> ZoneNameGrouper<'s> {
         merged
     }
 
-    /// Builds one `NameGroup` for each address family in which these equivalent dynamic names have nodes.
+    /// Converts `merged_names`, names registered by DNS UPDATE that send their clients to the same clusters,
+    /// into one `NameGroup` per address family in which they have nodes. `is_impaired` marks groups with a
+    /// node that is not fully healthy.
     fn build_groups(&self, merged_names: &EquivalentNames<'_>, is_impaired: bool) -> Vec<NameGroup> {
         let service = &self.config.services[merged_names.nodes.service];
         let families = IpFamily::ALL.into_iter().filter(|family| merged_names.nodes.has_family(*family));

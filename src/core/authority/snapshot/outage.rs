@@ -94,8 +94,8 @@ impl<P: Fn(&ServiceRoute, ClusterId) -> PoolAvailability> OutageContext<'_, P> {
         if is_waiting { self.choose_last_resort(self.route.all_down) } else { None }
     }
 
-    /// Chooses among the client's clusters when none of them is usable, as the service's `all_down` setting
-    /// specifies. Returns `None` if that yields no cluster.
+    /// Chooses among the client's clusters when none of them is usable, as `all_down` (the service's setting
+    /// for a total outage) specifies. Returns `None` if that yields no cluster.
     fn choose_last_resort(&self, all_down: AllDownAction) -> Option<ClusterChoice> {
         choose_last_resort(self.list, all_down, |id| (self.pool)(self.route, id))
     }

@@ -55,9 +55,10 @@ pub fn changes_to_writes(
     affected.into_iter().map(write).collect()
 }
 
-/// Converts a replicated RRset write into the change that restores or removes an ACME challenge token, with
-/// the token's owner name. Returns `None` if the write is not an ACME challenge. `now_ms` is `now` as Unix
-/// time in milliseconds.
+/// Converts an RRset write from the journal that nameservers replicate into the matching change to an ACME
+/// DNS-01 challenge: restore its TXT token, or remove it if it is no longer valid. Returns the change with
+/// the record's owner name, or `None` if the write is not an ACME challenge. `now_ms` is `now` as Unix time
+/// in milliseconds.
 pub fn write_to_change(write: &RrsetWrite, now: Instant, now_ms: u64) -> Option<(Name, TokenChange)> {
     let RrsetWriter::AcmeChallenge(rdata) = &write.key.writer else { return None };
     let active = write.lease.as_ref().filter(|lease| lease.until_ms > now_ms).and_then(|lease| {

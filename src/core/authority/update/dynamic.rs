@@ -44,9 +44,9 @@ struct WriterZoneView<'z> {
     names: BTreeMap<Name, RrsetsByType>,
 }
 
-/// Validates an UPDATE of the dynamic zone `zone_index`, and returns one write for each RRset that it
-/// mentions. Unchanged RRsets are included, because adding a record again protects it from a concurrent
-/// deletion.
+/// Validates a DNS UPDATE of the dynamic zone `zone_index`, and returns the resulting content of each RRset
+/// that it mentions, without applying anything. Unchanged RRsets are included, because adding a record again
+/// protects it from a concurrent deletion.
 ///
 /// # Errors
 /// Why the UPDATE is rejected.
@@ -131,8 +131,9 @@ pub fn build_rrset_edits(update: &UpdateMessage, writes: Vec<RrsetWrite>) -> Vec
 }
 
 impl WriterZoneView<'_> {
-    /// Returns the working copy of the RRsets that the UPDATE's sender owns at `name`, loading them on first
-    /// use. At the apex, includes those of the master file.
+    /// Returns the working copy of the RRsets at `name` that belong to the sender of the DNS UPDATE being
+    /// evaluated (each sender has its own records), loading them on first use. At the apex, includes those of
+    /// the zone file.
     fn rrsets_mut(&mut self, name: &Name) -> &mut RrsetsByType {
         self.names.entry(name.clone()).or_insert_with(|| {
             let writes =
@@ -201,8 +202,8 @@ impl WriterZoneView<'_> {
         Ok(())
     }
 
-    /// Applies one record from the update section of a DNS UPDATE (RFC 2136 §3.4.2) to the working copy of
-    /// the sender's records. Returns the types of the affected RRsets.
+    /// Applies one record from the update section of a DNS UPDATE (RFC 2136 §3.4.2) to a working copy of the
+    /// records that the UPDATE's sender owns in the zone. Returns the types of the affected RRsets.
     fn apply_change(&mut self, entry: &UpdateRecord) -> Result<Vec<u16>, UpdateRejection> {
         let UpdateRecord { owner, rtype, class, ttl_secs, rdata } = entry;
         let (rrsets, rtype) = (self.rrsets_mut(owner), *rtype);

@@ -82,7 +82,8 @@ impl UpdateRejection {
 }
 
 impl From<UpdateResponse> for UpdateRejection {
-    /// Creates a rejection that is not attributed to a particular record of the UPDATE.
+    /// Creates the rejection of a DNS UPDATE that answers with `response` and does not name a particular
+    /// record as the cause.
     fn from(response: UpdateResponse) -> UpdateRejection {
         UpdateRejection { response, record: None }
     }
@@ -108,9 +109,9 @@ pub(super) fn deletes_stored_record(zone: &DynamicZone, entry: &UpdateRecord) ->
             .is_some_and(|name_entry| name_entry.writes.iter().any(has_record))
 }
 
-/// Checks that the dynamic zone stays valid and within its quotas after `writes`, the RRsets changed by one
-/// UPDATE sender. Writes that only remove records always pass, so that a client can clean up after limits
-/// were lowered, or after partitioned nameservers accepted too much.
+/// Checks that the dynamic zone stays valid and within its quotas after `writes`, the new contents of the
+/// RRsets that one DNS UPDATE sender changes. Changes that only remove records always pass, so that a client
+/// can clean up after limits were lowered, or after partitioned nameservers accepted too much.
 pub(super) fn check_writes(
     zone: &DynamicZone,
     config: &DynamicZoneConfig,

@@ -48,7 +48,7 @@ const fn rcode_response(rcode: u16) -> UpdateResponse {
     UpdateResponse { rcode, error: None }
 }
 
-/// Returns a REFUSED response with an extended error.
+/// Returns the REFUSED response to a DNS UPDATE, with `error` as its Extended DNS Error (RFC 8914).
 const fn refused_response(error: &'static ExtendedError) -> UpdateResponse {
     UpdateResponse { rcode: rcode::REFUSED, error: Some(error) }
 }

@@ -191,6 +191,7 @@ enum SigningKeyPair {
 pub struct RngError;
 
 impl fmt::Display for RngError {
+    /// Writes a message that the system's random number generator failed.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("the system's random number generator failed")
     }

@@ -57,8 +57,9 @@ impl KeyTiming {
         self.is_published(unix_secs) && is_between(self.activate, self.inactive, unix_secs)
     }
 
-    /// Returns a copy in which every state that the key has at `later_unix_secs` starts immediately, in case
-    /// the clock is behind. End times are unchanged.
+    /// Returns a copy of a DNSSEC key's schedule in which the key is published, active or announced by CDS
+    /// immediately if it would be at `later_unix_secs`. Used when this machine's clock may be behind that
+    /// time. End times are unchanged.
     pub fn with_early_start(self, later_unix_secs: u64) -> KeyTiming {
         let start_now_if = |condition: bool, time: Option<u64>| if condition { Some(0) } else { time };
         KeyTiming {

@@ -43,12 +43,14 @@ pub struct SignatureCache {
 type CacheShard = HashTable<(RrsetFingerprint, RrsetSignature)>;
 
 impl fmt::Debug for SignatureCache {
+    /// Writes only the type name, without the cached signatures.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("SignatureCache").finish_non_exhaustive()
     }
 }
 
 impl Default for SignatureCache {
+    /// Creates an empty cache of DNSSEC signatures.
     fn default() -> SignatureCache {
         let empty = Arc::new(CacheShard::new());
         let shards = (0..SHARD_COUNT).map(|_| ArcSwap::new(Arc::clone(&empty))).collect();

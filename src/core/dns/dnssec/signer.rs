@@ -158,7 +158,8 @@ pub(crate) struct RrsigFields {
 }
 
 impl<'r> CoveredRrset<'r> {
-    /// Describes an RRset with the given owner, type and TTL.
+    /// Describes an RRset that is to be signed with DNSSEC, by its owner, type and TTL as they appear in the
+    /// zone.
     pub fn new(owner: &'r Name, rtype: u16, ttl_secs: u32) -> CoveredRrset<'r> {
         CoveredRrset { owner_hash: QueryName::from_wire(owner.as_wire()).hash(), owner, rtype, ttl_secs }
     }
@@ -253,9 +254,9 @@ impl ZoneSigner {
         }
     }
 
-    /// Returns the cached signature with this fingerprint, unless it is due for renewal. `may_sign` is
-    /// whether the caller can renew it; a caller that cannot usually still gets a signature that has more
-    /// than a day left.
+    /// Returns the cached signature of the RRset with this `fingerprint` (a hash of the RRset and signing
+    /// key), or `None` if there is none or it is due for renewal. `may_sign` is whether the caller can renew
+    /// it; a caller that cannot usually still gets a signature that has more than a day left.
     #[inline]
     pub(crate) fn cached_signature(
         &self,

@@ -21,14 +21,14 @@ pub struct JournalDelta {
 }
 
 impl JournalDelta {
-    /// Estimates the relative size on disk of this set of journal changes: the number of added entries, plus
-    /// one if there are deletions.
+    /// Estimates the relative size on disk of this batch of dynamic record changes, for deciding when to
+    /// compact the journal file: the number of added entries, plus one if there are deletions.
     pub fn storage_weight(&self) -> usize {
         self.added.len() + usize::from(!self.deleted.is_empty())
     }
 
-    /// Returns whether this set of journal changes adds nothing, deletes nothing, and cannot advance the
-    /// counter on which SOA serials are based.
+    /// Returns whether this batch of dynamic record changes adds nothing, deletes nothing, and cannot advance
+    /// the counter on which SOA serials are based.
     pub fn is_empty(&self) -> bool {
         self.added.is_empty() && self.deleted.is_empty() && self.head_offset == 0
     }

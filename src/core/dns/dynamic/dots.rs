@@ -100,7 +100,8 @@ pub fn dot_ranges(dots: &CausalContext) -> impl Iterator<Item = RangeInclusive<D
     })
 }
 
-/// Returns `number` as the sequence number in a journal entry's ID, or `None` if it is zero or too large.
+/// Validates `number` as the sequence number in a replicated record change's ID. Returns `None` if it is zero
+/// or too large.
 fn validate_sequence(number: u64) -> Option<NonZeroU64> {
     NonZeroU64::new(number).filter(|_| number <= SEQUENCE_MAX)
 }

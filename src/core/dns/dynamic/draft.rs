@@ -44,7 +44,8 @@ pub struct RrSetEdit {
 }
 
 impl RrSetEdit {
-    /// Creates an edit that replaces the entire RRset.
+    /// Creates an edit that replaces all existing records of a dynamic RRset with those in `result`, instead
+    /// of adding or deleting individual records.
     pub fn from_replacement(result: RrsetWrite) -> RrSetEdit {
         RrSetEdit { result, explicit_rdatas: Vec::new(), is_replacement: true }
     }
@@ -119,7 +120,8 @@ impl JournalDraft {
         builder.finish()
     }
 
-    /// Returns the draft's copy of an RRset, cloning it from the journal on first use.
+    /// Returns this draft's uncommitted copy of the dynamic RRset `key`, for editing. On first use, clones it
+    /// from `journal`, which holds the committed records, or starts with an empty one.
     fn pending_rrset_mut(&mut self, journal: &RecordJournal, key: &RrsetKey) -> &mut ReplicatedRrset {
         self.pending
             .entry(key.clone())
@@ -127,9 +129,10 @@ impl JournalDraft {
     }
 }
 
-/// Returns the IDs (dots) of journal entries that are no longer needed: ACME challenges that ended long
-/// before `now_ms`, TTL entries of empty RRsets and, under legacy (last writer wins) rules, the oldest
-/// deletions beyond the limit.
+/// Returns the unique IDs of the entries to purge from the `journal` of dynamic records: ACME challenges that
+/// ended long before `now_ms`, and entries that only preserve the TTL of an RRset that is now empty. If
+/// `rules` are those of older releases (last write wins), also includes the oldest deletion markers beyond
+/// the limit.
 pub fn find_obsolete_dots(journal: &RecordJournal, rules: MergeRules, now_ms: u64) -> Vec<Dot> {
     let (mut dots, mut deletions) = (Vec::new(), Vec::new());
     for write in journal.rrsets() {
@@ -154,8 +157,8 @@ pub fn find_obsolete_dots(journal: &RecordJournal, rules: MergeRules, now_ms: u6
     dots
 }
 
-/// Builds the journal delta that deletes the entries with these IDs (`dots`). `dot_issuer` issues the ID that
-/// marks the deletion.
+/// Builds a batch of changes that deletes the dynamic records with the unique IDs `dots`. `dot_issuer` issues
+/// one more ID, by which peer nameservers can tell whether they have seen the deletion.
 pub fn build_deletion_delta(dot_issuer: &mut DotIssuer, dots: Vec<Dot>) -> JournalDelta {
     DeltaBuilder { deleted: dots, ..DeltaBuilder::new(dot_issuer, &Arc::default()) }.finish()
 }
@@ -167,17 +170,18 @@ struct EntryChanges {
     deleted: Vec<Dot>,
 }
 
-/// Computes the journal entries to add and delete in order to replace all of `set` with `write`. Used while a
-/// server in the fleet runs a legacy release, which replicates only whole RRsets.
+/// Computes which entries to add to and delete from the replicated RRset `set` in order to replace all its
+/// records with those in `write`. Used while a nameserver in the fleet runs an older release, which
+/// replicates only whole RRsets.
 fn replace_rrset(set: &ReplicatedRrset, write: RrsetWrite) -> EntryChanges {
     let deleted =
         set.entries().filter(|(_, entry)| entry.legacy_origin().is_none()).map(|(dot, _)| dot).collect();
     EntryChanges { added: vec![RrsetEntry::from_legacy_write(Arc::new(write))], deleted }
 }
 
-/// Computes the journal entries to add and delete, one per record, in order to apply an edit to the RRset
-/// `set`. Only entries that this server has seen are deleted (observed-remove rules), so concurrent additions
-/// survive.
+/// Computes which entries (one per record) to add to and delete from the replicated RRset `set` in order to
+/// apply an edit, such as one from a DNS UPDATE. Only entries that this server has seen are deleted
+/// (observed-remove rules), so concurrent additions at other nameservers survive.
 fn diff_records(
     set: &ReplicatedRrset,
     RrSetEdit { result, explicit_rdatas, is_replacement }: &RrSetEdit,
@@ -246,7 +250,8 @@ struct DeltaBuilder<'r> {
 }
 
 impl<'r> DeltaBuilder<'r> {
-    /// Starts an empty journal delta by `author`. `dot_issuer` will issue the unique IDs (dots) of its entries.
+    /// Starts an empty batch of dynamic record changes made by `author`. `dot_issuer` will issue a unique ID
+    /// for each record that the batch adds.
     fn new(dot_issuer: &'r mut DotIssuer, author: &Arc<ChangeAuthor>) -> DeltaBuilder<'r> {
         DeltaBuilder {
             dot_issuer,
@@ -255,8 +260,8 @@ impl<'r> DeltaBuilder<'r> {
         }
     }
 
-    /// Issues a unique ID (dot) for each added entry, applies `change` to the RRset `set`, and records it in
-    /// the delta.
+    /// Applies `change` (records to add and delete) to the replicated RRset `set`, issuing a unique ID for
+    /// each added record. Also records it in the batch of changes being built.
     fn apply_changes(&mut self, set: &mut ReplicatedRrset, change: EntryChanges) {
         let mut added = DotFun::default();
         for entry in change.added {
@@ -268,8 +273,9 @@ impl<'r> DeltaBuilder<'r> {
         self.deleted.extend(change.deleted);
     }
 
-    /// Returns the finished set of journal changes. If it deletes anything, one new entry ID (dot) is issued
-    /// and deleted too, so that the deletion has an ID that peers can tell they have not seen.
+    /// Returns the finished batch of dynamic record changes. If it deletes anything, one new change ID is
+    /// issued and listed as deleted too, so that peer nameservers can tell from the IDs they have seen
+    /// whether they missed the deletion.
     fn finish(mut self) -> JournalDelta {
         if !self.deleted.is_empty() {
             self.deleted.push(self.dot_issuer.issue_dot());

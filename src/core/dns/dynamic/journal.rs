@@ -60,24 +60,25 @@ impl RecordJournal {
         }
     }
 
-    /// Returns a number that increases with each change, survives restarts, and is equal on servers that are
-    /// in sync. SOA serials are based on it.
+    /// Returns the counter on which the SOA serials of dynamic zones are based. It increases with each record
+    /// change, survives restarts, and is equal on nameservers that are in sync.
     pub fn head(&self) -> u64 {
         self.head_offset.saturating_add(self.context.dot_count())
     }
 
-    /// Raises the journal's head, the change counter on which SOA serials are based, to at least `head`.
+    /// Raises the change counter on which the SOA serials of dynamic zones are based to at least `head`.
     pub fn raise_head(&mut self, head: u64) {
         self.head_offset += head.saturating_sub(self.head());
     }
 
-    /// Returns the causal context: the IDs (dots) of all journal entries that this server has seen, including
-    /// deleted ones.
+    /// Returns the unique IDs of all dynamic record changes that this server has seen, including those of
+    /// records deleted since. In CRDT terms, this is the causal context.
     pub fn context(&self) -> &CausalContext {
         &self.context
     }
 
-    /// Returns the number of journal entries, including legacy ones (entire RRsets from older releases).
+    /// Returns the number of entries in this replicated store of DNS UPDATE records. An entry is normally one
+    /// record, but one from an older release holds an entire RRset.
     pub fn entry_count(&self) -> usize {
         self.index.len()
     }
@@ -112,7 +113,8 @@ impl RecordJournal {
         self.resolved.values()
     }
 
-    /// Returns the number of RRset changes since the journal was loaded.
+    /// Returns the local change counter: the number of changes to dynamic RRsets since this journal was
+    /// loaded.
     pub fn revision(&self) -> u64 {
         self.revision
     }
@@ -130,8 +132,8 @@ impl RecordJournal {
         self.sets.get(key).map(|(set, _)| set)
     }
 
-    /// Merges the added and deleted entries of `delta` into the journal. Returns the part of the delta that
-    /// was new, and the RRsets that changed.
+    /// Merges `delta`, a batch of added and deleted dynamic records, into this journal of DNS UPDATE records.
+    /// Returns the part of the batch that this server had not seen yet, and the RRsets that changed.
     pub fn apply(&mut self, delta: &JournalDelta) -> AppliedDelta {
         let head = self.head();
         let mut applied = AppliedDelta::default();
@@ -183,9 +185,10 @@ impl RecordJournal {
         applied
     }
 
-    /// Recomputes the records to serve for one RRset by resolving the conflicts among its replicated entries,
-    /// and records any change in `applied`. `revision` is the journal's change counter at the RRset's last
-    /// change. Returns its new revision, or `None` if it has no entries.
+    /// Recomputes the records to serve for one dynamic RRset by resolving conflicts between changes from
+    /// different nameservers, and records any difference in `applied`. `revision` is the value of the
+    /// journal's change counter at the RRset's last change. Returns its new revision, or `None` if the RRset
+    /// no longer exists.
     fn publish_rrset(
         &mut self,
         set: &ReplicatedRrset,
@@ -235,8 +238,8 @@ impl RecordJournal {
         self.delta_for_dots(&self.context)
     }
 
-    /// Builds the changes that bring a peer up to date on the journal entries whose IDs are in `dots`:
-    /// additions for those that still exist, and deletions for the rest.
+    /// Builds the changes that bring a peer nameserver up to date on the dynamic records whose unique IDs are
+    /// in `dots`: additions for those that still exist, and deletions for the rest.
     fn delta_for_dots(&self, dots: &CausalContext) -> JournalDelta {
         let entry = |(dot, write): (&Dot, &Arc<RrsetWrite>)| {
             Some((*dot, self.replicated_rrset(&write.key)?.get(*dot)?.clone()))
@@ -256,8 +259,8 @@ struct TouchedRrsets<'d> {
 }
 
 impl<'d> TouchedRrsets<'d> {
-    /// Marks the RRset `key` as affected by the journal changes being applied, and returns the entries that
-    /// they add to it, for the caller to extend.
+    /// Marks the dynamic RRset `key` as affected by the batch of record changes being applied. Returns the
+    /// records that the batch adds to it so far, keyed by unique ID, for the caller to extend.
     fn additions_mut(&mut self, key: &'d RrsetKey) -> &mut DotFun<RrsetEntry> {
         let position = *self.positions.entry(key).or_insert_with(|| {
             self.sets.push((key, DotFun::default()));
@@ -286,7 +289,8 @@ struct LogSegment {
 }
 
 impl LogSegment {
-    /// Returns the size in bytes of this part of the deletion log: its sets of new and deleted entry IDs.
+    /// Returns the size in bytes of this segment of the log of recently deleted dynamic records, counting its
+    /// sets of new and deleted record IDs.
     fn size_bytes(&self) -> usize {
         self.new_dots.size() + self.deleted.size()
     }
@@ -305,9 +309,9 @@ impl Default for DeletionLog {
 }
 
 impl DeletionLog {
-    /// Logs the entry IDs that a delta `deleted` together with those that it introduced (`new_dots`), so that
-    /// peers that missed the delta can be sent its deletions. Evicts the oldest segments beyond the size
-    /// limit.
+    /// Logs the IDs of the dynamic records that a batch of changes `deleted`, together with the change IDs
+    /// that the batch introduced (`new_dots`), so that peer nameservers that missed it can be sent its
+    /// deletions. Evicts the oldest parts of the log beyond the size limit.
     fn push(&mut self, new_dots: &CausalContext, deleted: &CausalContext) {
         if deleted.is_empty() {
             return;
@@ -331,8 +335,9 @@ impl DeletionLog {
         }
     }
 
-    /// Returns the IDs of deleted journal entries that a peer may still have, given the entry IDs that it has
-    /// not seen (`missing`). Returns `None` if the log does not reach back that far.
+    /// Returns the IDs of replicated DNS records that were deleted here but that a peer nameserver may still
+    /// have, given the change IDs that it has not seen (`missing`). Returns `None` if this log of recent
+    /// deletions does not reach back that far.
     fn missed_deletions(&self, missing: &CausalContext) -> Option<CausalContext> {
         let missed = self.segments.iter().filter(|segment| segment.new_dots.any_dot_in(missing));
         (!self.evicted.any_dot_in(missing)).then(|| {
@@ -351,8 +356,9 @@ fn hash_dot(hasher: &mut SipHasher13, dot: Dot) {
     hasher.write(&dot.sequence().get().to_be_bytes());
 }
 
-/// Hashes a journal entry and its unique ID (`dot`) for the digest that servers compare to detect
-/// differences. Omits the lease, which each server tracks by its own clock.
+/// Hashes a dynamic (DNS UPDATE) record and its unique ID (`dot`) for the digest that nameservers compare to
+/// detect that their records differ. Omits an ACME challenge's expiry time, which each server tracks by its
+/// own clock.
 fn entry_hash(dot: Dot, write: &RrsetWrite) -> u64 {
     let mut hasher = SipHasher13::new();
     hash_dot(&mut hasher, dot);

@@ -108,8 +108,8 @@ pub fn encode_snapshot(snapshot: &JournalDelta) -> impl Iterator<Item = String> 
     [deletions].into_iter().chain(additions).flat_map(|delta| encode_delta(&delta).collect::<Vec<_>>())
 }
 
-/// Splits the entries that a delta adds into chunks that fit on one JSON line, each with the author of its
-/// change.
+/// Splits the records that `delta` (a batch of dynamic record changes) adds into chunks that each fit on one
+/// JSON line and have a single author. Returns each chunk with its author.
 fn chunk_entries(delta: &JournalDelta) -> impl Iterator<Item = (&Arc<ChangeAuthor>, &[(Dot, RrsetEntry)])> {
     let changes = delta.added.chunk_by(|(_, a), (_, b)| a.write.author == b.write.author);
     changes.flat_map(|change| change.chunks(ENTRIES_MAX)).map(|chunk| (&chunk[0].1.write.author, chunk))
@@ -195,8 +195,8 @@ pub fn parse_legacy(line: &[u8]) -> Option<Vec<RrsetWrite>> {
 }
 
 impl EncodedRrset {
-    /// Converts an RRset write to its JSON form, with the RDATA in hex. Leaves the replication metadata
-    /// (`dot`, `version` and `origin`) unset.
+    /// Converts a change to a dynamic RRset to its JSON form, with the RDATA in hex. Leaves the replication
+    /// metadata unset: `dot` (unique ID), `version` (logical clock) and `origin` (original author).
     fn from_write(write: &RrsetWrite) -> EncodedRrset {
         let RrsetKey { zone, owner, rtype, writer } = &write.key;
         EncodedRrset {
@@ -218,9 +218,9 @@ impl EncodedRrset {
         }
     }
 
-    /// Converts a replicated entry and its dot (unique change ID) to their JSON form. A legacy entry (an
-    /// entire RRset from an older release) has no version, and names its original author only if that differs
-    /// from the write's clock and server.
+    /// Converts an entry in the replicated journal of DNS UPDATE records, and its unique ID (`dot`), to JSON
+    /// form. An entry from an older release, which holds an entire RRset, has no version, and names its
+    /// original author only if that differs from the clock and server of its latest write.
     fn from_entry(dot: Dot, entry: &RrsetEntry) -> EncodedRrset {
         let origin =
             entry.legacy_origin().filter(|origin| (origin.clock, &*origin.server) != entry.write.rank());
@@ -248,9 +248,9 @@ impl EncodedRrset {
             .filter(is_servable)
     }
 
-    /// Converts this JSON form back into a replicated entry made by `by`, and its dot (unique change ID).
-    /// Without a version, it is a legacy entry (an entire RRset from an older release). Returns `None` if the
-    /// dot is missing or the dot or write is invalid.
+    /// Converts this JSON form back into an entry in the replicated journal of DNS UPDATE records, with the
+    /// author `by`, and returns it with its unique ID (dot). Without a version, it is an entire RRset from an
+    /// older release. Returns `None` if the ID is missing, or the ID or the records are invalid.
     fn into_entry(mut self, by: &Arc<ChangeAuthor>) -> Option<(Dot, RrsetEntry)> {
         let kind = match (self.version, self.origin.take()) {
             (Some(version), _) => RrsetEntryKind::Record { version },

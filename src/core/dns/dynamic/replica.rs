@@ -42,13 +42,13 @@ impl DotIssuer {
         Some(DotIssuer { next: last.successor() })
     }
 
-    /// Chooses the identity under which this server run issues dots (unique IDs of replicated changes),
-    /// before its first change. Normally this is a new identity derived from `random`. But each identity adds
-    /// a range to `context`, the set of dots seen, so once that set has reached its limit of ranges,
-    /// `previous` (an earlier run's issuer) is reused if the set has no later dot from it.
+    /// Chooses the identity under which this server run issues dots (unique IDs of replicated record
+    /// changes), before its first change. Normally this is a new identity derived from `random`. But each
+    /// identity adds an ID range to `context`, the set of all IDs seen. So once that set has too many ranges,
+    /// `previous` (an earlier run's issuer) is reused, provided that the set has no later ID from it.
     ///
-    /// Pass `previous` only if the journal is intact and not a copy, and `context` includes the dots seen by
-    /// all other servers in the fleet.
+    /// Pass `previous` only if the stored journal of dynamic records is intact and not a copy, and `context`
+    /// includes the IDs seen by all other nameservers in the fleet.
     pub fn resume_or_create(previous: Option<DotIssuer>, context: &CausalContext, random: u64) -> DotIssuer {
         let is_unused = |previous: &DotIssuer| DotIssuer::resume(previous.next, context) == Some(*previous);
         let previous =
@@ -75,8 +75,8 @@ impl DotIssuer {
     }
 }
 
-/// Returns a set of dots (unique change IDs) with the gaps between each issuer's dots filled in, so that it
-/// has one range per issuer.
+/// Returns a copy of a set of dots (change IDs: an issuing server and a sequence number) with each issuer's
+/// missing sequence numbers filled in, so that it has just one range per issuer.
 pub(super) fn fill_gaps(dots: &CausalContext) -> CausalContext {
     let filled = dots.intervals().map(|(id, intervals)| {
         let mut spans: Vec<(NonZeroU64, Option<NonZeroU64>)> = Vec::new();

@@ -86,7 +86,8 @@ impl ReplicatedRrset {
         self.entries.iter()
     }
 
-    /// Returns the entry whose addition has the unique ID `dot`, if the RRset has it.
+    /// Returns the entry (normally one record added by DNS UPDATE) with the unique ID `dot`, if this RRset
+    /// has it.
     pub(super) fn get(&self, dot: Dot) -> Option<&RrsetEntry> {
         self.entries.get(&dot)
     }
@@ -131,7 +132,8 @@ impl ReplicatedRrset {
         entry.write.rdatas.iter().filter(is_live).map(|rdata| &**rdata)
     }
 
-    /// Merges the replicated entries into the RRset to serve. Returns `None` if there are no entries.
+    /// Merges this RRset's entries (records added by DNS UPDATE at any nameserver) into the RRset to serve.
+    /// Returns `None` if there are no entries.
     ///
     /// The result contains the records of all entries but at most one CNAME, chosen by highest version
     /// (logical clock) and then highest dot (unique ID). Its TTL comes from the highest version; if

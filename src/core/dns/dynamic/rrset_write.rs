@@ -28,8 +28,8 @@ pub enum RrsetWriter {
 }
 
 impl RrsetWriter {
-    /// Returns the name of the cluster whose TSIG key signed the DNS UPDATE with these records, or `None` if
-    /// they came from a dynamic zone's own TSIG keys or an ACME client.
+    /// Returns the name of the CDN cluster that registered these records by DNS UPDATE with its own TSIG key.
+    /// Returns `None` if they came from one of the dynamic zone's general TSIG keys or from an ACME client.
     pub fn cluster(&self) -> Option<&Arc<str>> {
         match self {
             RrsetWriter::Cluster(key) => Some(key),
@@ -113,7 +113,8 @@ impl RrsetWrite {
         }
     }
 
-    /// Creates the write that deletes an RRset.
+    /// Creates the change by `author` that deletes the dynamic RRset `key`, represented as an RRset with no
+    /// records.
     pub fn new_deletion(key: RrsetKey, author: &Arc<ChangeAuthor>) -> RrsetWrite {
         RrsetWrite { key, ttl_secs: 0, rdatas: Vec::new(), lease: None, author: Arc::clone(author) }
     }
@@ -126,14 +127,15 @@ impl RrsetWrite {
         }
     }
 
-    /// Returns a key that orders writes by time: the author's clock, then its nameserver's name. Under the
-    /// rules of older releases, the write with the higher key wins.
+    /// Returns a key that orders changes to a dynamic RRset by time: the change's timestamp, then the name of
+    /// the nameserver that accepted it. Older releases resolve conflicts by keeping the change with the
+    /// higher key.
     pub(crate) fn rank(&self) -> (u64, &str) {
         (self.author.clock, &self.author.server)
     }
 
-    /// Returns whether the records, TTL or lease (the expiry of an ACME challenge) differ from `before`, the
-    /// write that this one replaces. A missing RRset equals an empty one.
+    /// Returns whether this dynamic RRset's records, TTL or ACME challenge expiry differ from `before`, its
+    /// previous state. A missing RRset equals an empty one.
     pub(crate) fn differs_from(&self, before: Option<&RrsetWrite>) -> bool {
         match before.filter(|before| !before.rdatas.is_empty()) {
             Some(before) => {
@@ -148,7 +150,7 @@ impl RrsetWrite {
         self.rdatas.iter().map(|rdata| rdata.len()).sum()
     }
 
-    /// Returns whether this is an A or AAAA RRset that a cluster of servers added by DNS UPDATE with its own
+    /// Returns whether these are A or AAAA records that a CDN cluster registered by DNS UPDATE with its own
     /// TSIG key. Such addresses are steered: chosen per query by client location and health.
     pub fn is_steered(&self) -> bool {
         self.key.writer.cluster().is_some() && matches!(self.key.rtype, rtype::A | rtype::AAAA)

@@ -212,8 +212,8 @@ impl SyncSession {
         !self.is_synced && self.pulled.as_ref().is_some_and(|transfer| transfer.first_page.has_records)
     }
 
-    /// Returns the request that asks the peer for the changes that `journal` lacks, or for their next page if
-    /// such a pull is in progress.
+    /// Returns the request that asks the peer nameserver for the dynamic record changes that the local
+    /// `journal` lacks, or for their next page if such a download is in progress.
     pub fn next_pull_request(&mut self, journal: &RecordJournal) -> SyncRequest {
         if let Some(DeltaTransfer { first_page, bytes }) = &self.pulled {
             return SyncRequest::Fetch { transfer: first_page.transfer, offset: bytes.len() };
@@ -248,8 +248,9 @@ impl SyncSession {
         (self.is_interrupted, self.is_synced) = (true, false);
     }
 
-    /// Starts answering the peer's request for the changes that it lacks: keeps `transfer` for later fetches,
-    /// and returns its first page.
+    /// Starts answering a peer nameserver's request for the dynamic record changes that it lacks. Keeps
+    /// `transfer`, the encoded changes, so that the peer can fetch the later pages, and returns the first
+    /// page's header and body.
     pub fn start_pull_reply(&mut self, transfer: DeltaTransfer) -> (SyncReply, Vec<u8>) {
         let id = transfer.first_page.transfer;
         self.outgoing = Some(transfer);
@@ -270,8 +271,8 @@ impl SyncSession {
         (SyncReply::Page(page), body)
     }
 
-    /// Adds a page of changes that the peer sent unasked ([`SyncRequest::Push`]) to the transfer being
-    /// received, and returns that transfer's progress.
+    /// Adds a page of dynamic record changes that the peer nameserver sent unasked ([`SyncRequest::Push`]) to
+    /// the pages received so far. Returns whether the transfer is complete, needs more pages, or failed.
     pub fn receive_pushed(&mut self, page: SyncPage, body: &[u8]) -> TransferProgress {
         receive_page(&mut self.pushed, page, body)
     }

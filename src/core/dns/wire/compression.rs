@@ -19,7 +19,8 @@ impl NameCompressor {
         NameCompressor { is_case_sensitive: true, ..NameCompressor::default() }
     }
 
-    /// Returns the key under which a suffix is stored: lowercase, unless the compressor is case-sensitive.
+    /// Returns the key under which the wire-format `name` is stored in the table of compression pointer
+    /// targets: the name in lowercase, or unchanged if the compressor is case-sensitive.
     fn lookup_key(&self, name: &[u8]) -> Box<[u8]> {
         if self.is_case_sensitive { name.into() } else { name.to_ascii_lowercase().into() }
     }
@@ -69,7 +70,8 @@ impl NameCompressor {
         None
     }
 
-    /// Clears all suffixes, for the next message.
+    /// Discards all names remembered as compression pointer targets, so that the compressor can be reused for
+    /// the next DNS message.
     pub(crate) fn clear(&mut self) {
         self.offsets.clear();
     }

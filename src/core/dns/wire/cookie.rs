@@ -69,7 +69,7 @@ pub enum CookieStatus {
 pub struct CookieSecrets(Box<[[u8; COOKIE_SECRET_LEN]]>);
 
 impl CookieSecrets {
-    /// Creates the list of secrets. An empty list disables cookies.
+    /// Stores the secrets that generate and verify DNS server cookies. An empty list disables cookies.
     pub fn new(secrets: Vec<[u8; COOKIE_SECRET_LEN]>) -> CookieSecrets {
         CookieSecrets(secrets.into())
     }

@@ -370,7 +370,8 @@ pub struct ExtendedError {
 }
 
 impl ResponseOptions<'_> {
-    /// Returns the encoded length of the options, excluding the optional extended error.
+    /// Returns the length in bytes of the response's NSID, COOKIE, TCP keepalive and zone version EDNS
+    /// options. Excludes the optional Extended DNS Error.
     pub(crate) fn len(&self) -> usize {
         let nsid = if self.nsid.is_empty() { 0 } else { 4 + self.nsid.len() };
         let cookie = self.cookie.map_or(0, |cookie| 4 + cookie.len());

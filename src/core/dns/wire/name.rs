@@ -31,6 +31,7 @@ pub enum NameError {
 }
 
 impl fmt::Display for NameError {
+    /// Writes why a domain name is invalid, such as an empty label or a bad escape sequence.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             NameError::Empty => "the name is empty",
@@ -281,6 +282,8 @@ impl std::borrow::Borrow<[u8]> for Name {
 }
 
 impl fmt::Display for Name {
+    /// Writes the name in presentation format, with a trailing dot and with special and non-printable bytes
+    /// escaped.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.0[0] == 0 {
             return f.write_str(".");
@@ -302,6 +305,7 @@ impl fmt::Display for Name {
 }
 
 impl fmt::Debug for Name {
+    /// Writes the name in presentation format, like `Display`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{self}")
     }

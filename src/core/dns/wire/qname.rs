@@ -104,7 +104,7 @@ impl QueryName {
         self.hash
     }
 
-    /// Returns the wire format as zero-padded little-endian words.
+    /// Returns the name's wire format as zero-padded little-endian 64-bit words, for fast comparison.
     #[inline]
     pub(crate) fn words(&self) -> &[u64] {
         &self.words[..(self.len + 7) >> 3]

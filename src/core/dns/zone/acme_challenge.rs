@@ -173,6 +173,8 @@ pub fn encode_txt_rdata(text: &str) -> Option<Box<[u8]>> {
 }
 
 impl fmt::Display for AddTokenError {
+    /// Writes why an ACME challenge token was rejected: the name has too many tokens, or the token is not
+    /// valid TXT data within the length limit.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             AddTokenError::TooManyTokens => {

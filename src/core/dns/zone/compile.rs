@@ -38,6 +38,7 @@ pub struct RrsetTooLargeError {
 }
 
 impl fmt::Display for RrsetTooLargeError {
+    /// Writes a message that a response for the RRset's owner name exceeds the 65,535-byte DNS message limit.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "a response for `{}` exceeds the maximum DNS message size of 65,535 bytes", self.owner)
     }
@@ -148,7 +149,8 @@ impl<'t> ZoneCompiler<'t> {
         self.push_node(&[], sets_start, any, fallback, fallback)
     }
 
-    /// Compiles the answers for one name, and for nonexistent names below it.
+    /// Precompiles the answers to all query types for `node`, the name with tree index `id`, and the answer
+    /// for nonexistent names below it.
     fn compile_node(&mut self, node: &'t TreeNode, id: u32) -> Result<(), AnswerTooLargeError> {
         let sets_start = self.zones.sets.len();
         let (fallback, any) = self.compile_rrsets(node, id)?;
@@ -233,8 +235,9 @@ impl<'t> ZoneCompiler<'t> {
         self.compile_authoritative_rrsets(node)
     }
 
-    /// Does the work of `compile_rrsets` for a node that is not a delegation and is not occluded by a
-    /// delegation or DNAME.
+    /// Precompiles the answer for each RRset of `node`, treating it as authoritative data: not a delegation,
+    /// and not occluded by a delegation or DNAME. Returns two more answers: the one for query types that the
+    /// name lacks, and the one for ANY.
     fn compile_authoritative_rrsets(
         &mut self,
         node: &'t TreeNode,
@@ -452,9 +455,10 @@ impl<'t> ZoneCompiler<'t> {
         Ok(())
     }
 
-    /// Compiles the CNAME chain `links` from `node`, whose `end` (a steered name or a DNAME) is resolved at
-    /// query time. `first` is the precompiled answer with only the first CNAME. Returns `None` if no
-    /// compression pointer can reach the last target, `owner`.
+    /// Precompiles the CNAME chain `links` from `node`, whose `end` (a DNAME, or a name whose answer is
+    /// chosen per client) is resolved at query time. `first` is the precompiled answer with only the first
+    /// CNAME. Returns the chain's ID, or `None` if no compression pointer can reach the last CNAME target,
+    /// `owner`.
     fn compile_partial_chain(
         &mut self,
         node: &TreeNode,
@@ -494,7 +498,7 @@ fn add_negative_soa(builder: &mut TemplateBuilder<'_>, zone: &TreeZone, zone_ind
 }
 
 /// Adds `set`, one of `node`'s RRsets, to the response being precompiled, under the name `owner`. If steerdns
-/// manages the zone's serial, a SOA record gets the current serial at query time.
+/// generates the zone's serial itself, a SOA record is marked to get the current serial at query time.
 fn add_answer_rrset(
     builder: &mut TemplateBuilder<'_>,
     tree: &NameTree,
@@ -508,7 +512,8 @@ fn add_answer_rrset(
     }
 }
 
-/// Adds all records of `set` under the name `owner`, with their RDATA unchanged.
+/// Adds all records of `set` to the response being precompiled, under the name `owner` and with their RDATA
+/// unchanged.
 fn add_rrset(builder: &mut TemplateBuilder<'_>, owner: &Name, set: &RrSet) {
     for rdata in &set.rdatas {
         builder.add_record(owner, set.rtype, set.ttl_secs, rdata);

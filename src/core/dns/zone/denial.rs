@@ -155,7 +155,8 @@ pub(super) struct TypeBitmaps {
 }
 
 impl TypeBitmaps {
-    /// Appends the type bitmap of the chain's next name, and its DS RRset if it has one.
+    /// Appends the type bitmap for the next name of an NSEC or NSEC3 chain that is being built, and that
+    /// name's DS RRset if it has one.
     pub(super) fn push(&mut self, types: BTreeSet<u16>, ds: Option<&RrSet>) {
         if let Some(set) = ds {
             self.ds.insert(self.ends.len() as u32, set.clone());
@@ -237,7 +238,7 @@ impl DenialChain {
         }
     }
 
-    /// Returns an NSEC or NSEC3 record.
+    /// Builds the complete NSEC or NSEC3 record `id`: its owner, type, TTL and RDATA.
     pub(crate) fn record(&self, id: NsecId) -> Record {
         Record {
             owner: self.owner(id),

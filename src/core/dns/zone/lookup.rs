@@ -199,8 +199,8 @@ impl CompiledZones {
         zones
     }
 
-    /// Creates an instance without any names. `any_template` is the precompiled HINFO response to ANY
-    /// queries, in `templates`.
+    /// Creates a lookup table that holds the precompiled responses `templates` but no names yet.
+    /// `any_template` is the ID of the HINFO response to ANY queries among them.
     pub(super) fn empty(templates: TemplateStore, any_template: TemplateId) -> CompiledZones {
         CompiledZones {
             slots: Box::new([]),
@@ -267,7 +267,8 @@ impl CompiledZones {
         }
     }
 
-    /// Returns the node with exactly this name.
+    /// Returns the precompiled lookup data for exactly this name, or `None` if the name does not exist. Does
+    /// not match wildcards.
     #[inline]
     fn find_node(&self, name: &QueryName) -> Option<&CompiledNode> {
         self.candidate_nodes(name.hash()).map(|node| &self.nodes[node as usize]).find(|node| {
@@ -328,7 +329,8 @@ impl CompiledZones {
         self.name_words.get(hint.name_offset as usize).map_or(0, |word| word ^ template)
     }
 
-    /// Looks up the name without its first label, such as `<name>` for `_why.<name>`.
+    /// Looks up the answer to a `qtype` query for `name` without its first label. Used for diagnostic
+    /// `_why.<name>` queries, which explain the answer for `<name>`.
     pub(crate) fn lookup_without_first_label(&self, name: &QueryName, qtype: u16) -> LookupResult {
         if name.label_count() < 2 {
             return LookupResult::OutOfZone;
@@ -359,8 +361,8 @@ impl CompiledZones {
         &self.templates
     }
 
-    /// Returns the CNAME chain with this ID, whose CNAMEs are precompiled but whose end (a steered name or a
-    /// DNAME) is resolved at query time.
+    /// Returns the CNAME chain with this ID, whose CNAMEs are precompiled but whose end is resolved at query
+    /// time: a DNAME, or a name whose answer is chosen per client.
     #[inline]
     pub fn alias(&self, id: AliasId) -> &PartialChain {
         &self.aliases[id.0 as usize]

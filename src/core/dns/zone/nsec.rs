@@ -36,7 +36,7 @@ impl CanonicalKey {
         key
     }
 
-    /// Appends one byte to the sort key.
+    /// Appends one byte to this key, which sorts a name in DNSSEC canonical order.
     #[inline]
     fn push(&mut self, byte: u8) {
         self.bytes[self.len] = byte;
@@ -48,8 +48,8 @@ impl CanonicalKey {
         &self.bytes[..self.len]
     }
 
-    /// Returns the key of the wildcard under the ancestor whose key is the first `encloser_len` bytes of this
-    /// one.
+    /// Returns the canonical sort key of `*.<ancestor>`, where the ancestor of this name is given by the
+    /// first `encloser_len` bytes of this key. Keys list a name's labels from right to left.
     fn wildcard_key(&self, encloser_len: usize) -> CanonicalKey {
         let mut wildcard = CanonicalKey { bytes: self.bytes, len: encloser_len };
         wildcard.push(b'*');
@@ -160,8 +160,9 @@ impl NsecChain {
         common_labels_len(key, self.key_at(previous)).max(common_labels_len(key, self.next_key(previous)))
     }
 
-    /// Returns how many leading bytes of a nonexistent name a wildcard replaces, and the record that covers
-    /// the name.
+    /// Matches the nonexistent wire-format `name` against the zone's wildcards. Returns how many of its
+    /// leading bytes the `*` replaces, and the NSEC record that covers it, or `None` if the name exists or no
+    /// wildcard matches.
     pub(super) fn match_wildcard(&self, name: &[u8]) -> Option<(usize, NsecId)> {
         let key = CanonicalKey::from_wire(name);
         let previous = self.search(key.as_bytes()).err()?;

@@ -98,14 +98,14 @@ impl TemplateStore {
         &self.fixups[template.fixups_start as usize..][..usize::from(template.fixup_count)]
     }
 
-    /// Returns the memory used by the templates.
+    /// Returns the bytes of memory allocated for the precompiled responses.
     pub(crate) fn memory_bytes(&self) -> usize {
         self.templates.capacity() * size_of::<ResponseTemplate>()
             + self.bodies.capacity()
             + self.fixups.capacity() * 2
     }
 
-    /// Frees spare capacity.
+    /// Frees the spare capacity of the buffers that hold the precompiled responses.
     pub(crate) fn shrink_to_fit(&mut self) {
         self.templates.shrink_to_fit();
         self.bodies.shrink_to_fit();
@@ -235,7 +235,8 @@ impl<'t> TemplateBuilder<'t> {
         }
     }
 
-    /// Returns whether a compression pointer to `owner` is possible.
+    /// Returns whether `owner` can be written as a compression pointer: it is the query name, or already
+    /// appears in the response being precompiled.
     pub(crate) fn can_point_to(&self, owner: &Name) -> bool {
         self.is_query_name(owner) || self.compressor.find_offset(owner.as_wire()).is_some()
     }

@@ -67,7 +67,7 @@ pub(crate) fn encode_record(record: &Record) -> Vec<u8> {
 }
 
 impl WireRecordList {
-    /// Sorts the records, and removes duplicates and SOA records.
+    /// Creates a list of `records` in wire format and canonical order, without duplicates or SOA records.
     pub(crate) fn new(records: impl IntoIterator<Item = Record>) -> WireRecordList {
         let rows = records.into_iter().filter(|record| record.rtype != rtype::SOA);
         let mut rows: Vec<Vec<u8>> = rows.map(|record| encode_record(&record)).collect();

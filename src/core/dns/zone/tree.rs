@@ -44,7 +44,8 @@ pub struct SteeredName {
 }
 
 impl SteeredName {
-    /// Returns the owner name, the TTL in seconds, and the record types whose answers are chosen per client.
+    /// Returns the owner name, the TTL in seconds, and the record types of this steered name (one whose
+    /// answers of those types are chosen per client at query time).
     pub(crate) fn owner_ttl_and_types(&self) -> (Name, u32, Vec<u16>) {
         let types = self.types.iter().map(|(rtype, _)| *rtype).chain(self.alias.map(|_| rtype::CNAME));
         (self.owner.clone(), self.ttl_secs, types.collect())
@@ -282,7 +283,8 @@ impl NameTree {
         None
     }
 
-    /// Inserts the records and steered names of the zone with index `zone`.
+    /// Inserts the records of the zone with index `zone` into the tree, along with its steered names (those
+    /// whose answers are chosen per client at query time).
     fn insert_zone(&mut self, zone: u32, data: ZoneRecords) {
         let origin = self.zones[zone as usize].origin.clone();
         self.ensure_node(&origin, zone);
@@ -366,7 +368,8 @@ impl NameTree {
         }
     }
 
-    /// Returns the node for a name, creating it and any missing ancestors up to the apex.
+    /// Returns the index of the tree node for `name`, creating it and any missing ancestors up to the apex of
+    /// the zone with index `zone`.
     fn ensure_node(&mut self, name: &Name, zone: u32) -> u32 {
         if let Some(node) = self.find_node(name) {
             return node;

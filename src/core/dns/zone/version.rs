@@ -203,7 +203,8 @@ impl ZoneVersion {
         &self.records
     }
 
-    /// Returns the diffs from `serial` to this version, or `None` if they are not available.
+    /// Returns the IXFR diffs that lead from the zone version with `serial` to this one, or `None` if no
+    /// retained diff starts at that serial.
     pub(crate) fn diffs_since(&self, serial: u32) -> Option<&[Arc<ZoneDiff>]> {
         let index = self.diffs.iter().position(|diff| diff.old_serial == serial)?;
         Some(&self.diffs[index..])

@@ -45,7 +45,8 @@ pub enum ExpectedJsonValue {
 }
 
 impl ExpectedJsonValue {
-    /// Returns whether `value` equals the expected value.
+    /// Returns whether `value`, taken from the JSON response to a health probe, equals this expected string,
+    /// number or Boolean.
     pub fn matches(&self, value: &serde_json::Value) -> bool {
         match self {
             ExpectedJsonValue::String(text) => value.as_str() == Some(text),
@@ -56,6 +57,8 @@ impl ExpectedJsonValue {
 }
 
 impl fmt::Display for ExpectedJsonValue {
+    /// Writes the value that a health check expects in a JSON response: a quoted string, a number or a
+    /// Boolean.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             ExpectedJsonValue::String(text) => write!(f, "\"{text}\""),

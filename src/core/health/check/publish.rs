@@ -33,9 +33,9 @@ pub struct StreamSuffix {
 }
 
 impl StreamSuffix {
-    /// Returns the name of the test stream that a health probe publishes: the configured name `publish`, with
-    /// this suffix (the probed target's ID and a probe number) inserted before its query string, such as
-    /// `probe-3fa9c1d27b-017?key=…`.
+    /// Returns the name of the test media stream that a health probe publishes: the configured name
+    /// `publish`, with this suffix (a hex ID for the probed address and a probe number) inserted before its
+    /// query string, such as `probe-3fa9c1d27b-017?key=…`.
     pub fn stream_name(&self, publish: &str) -> String {
         let (name, query) = publish.split_at(publish.find('?').unwrap_or(publish.len()));
         let target: String = self.target.iter().map(|byte| format!("{byte:02x}")).collect();

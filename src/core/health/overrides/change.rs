@@ -46,8 +46,9 @@ impl OverrideChange {
 }
 
 impl ClearScope {
-    /// Returns whether a request to clear overrides with this scope (local, one fleet-wide override, or all)
-    /// covers the override with `identity`. Does not compare which nodes they select.
+    /// Returns whether a request to clear operator overrides (forced node states) covers the one with
+    /// `identity`. This scope covers either those local to this nameserver, the fleet-wide one with a given
+    /// start time, or all. Does not compare which nodes they select.
     pub fn includes(self, identity: OverrideIdentity<'_>) -> bool {
         match self {
             ClearScope::Local => !identity.is_fleet_wide,

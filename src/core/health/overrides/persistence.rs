@@ -87,7 +87,9 @@ impl OverrideEntry {
 }
 
 impl OverrideStore {
-    /// Returns all overrides, for the state file.
+    /// Returns the operator overrides (forced node states) to save in the state file: the active and
+    /// scheduled ones, and those that expired by the wall clock within the last day, in case that clock was
+    /// ahead.
     pub fn to_stored(&self, now: Instant) -> Vec<OverrideEntry> {
         let is_recent = |entry: &&OverrideEntry| {
             entry

@@ -55,7 +55,8 @@ impl NodeSelector {
         }
     }
 
-    /// Returns whether the selector matches any node of this cluster.
+    /// Returns whether this selector (a pattern such as `cluster/node` or `region:name`) matches any node of
+    /// `cluster`. An IP address selector never matches; it must be resolved to a node name first.
     pub fn matches_cluster(&self, cluster: &Cluster) -> bool {
         match self {
             NodeSelector::Nodes { cluster: pattern, node } => {
@@ -69,7 +70,8 @@ impl NodeSelector {
         }
     }
 
-    /// Returns whether the selector matches this node.
+    /// Returns whether this selector (a pattern such as `cluster/node` or `region:name`) matches `node` of
+    /// `cluster`. An IP address selector never matches; it must be resolved to a node name first.
     pub fn matches_node(&self, cluster: &Cluster, node: &Node) -> bool {
         match self {
             NodeSelector::Nodes { cluster: pattern, node: node_pattern } => {
@@ -129,15 +131,15 @@ impl fmt::Display for NodeSelector {
     }
 }
 
-/// Returns whether the glob `pattern` matches a cluster's key (its name). For a cluster that consists of
-/// addresses added by DNS UPDATE, the name of the configured cluster that sent the UPDATE also matches.
+/// Returns whether the glob `pattern` matches a cluster's name. Some clusters are generated from addresses
+/// that a configured cluster registered by DNS UPDATE; these also match by that configured cluster's name.
 fn matches_cluster_name(pattern: &str, cluster: &Cluster) -> bool {
     glob_match(pattern, &cluster.key)
         || cluster.writer.as_ref().is_some_and(|writer| glob_match(pattern, writer))
 }
 
-/// Returns whether the glob `pattern` matches a node's key (its name). A node that serves just one name of a
-/// dynamic zone has the key `<machine>_<name>`, and also matches by `<machine>` alone.
+/// Returns whether the glob `pattern` matches a node's name. A machine that registered its address by DNS
+/// UPDATE for just one DNS name is named `<machine>_<name>`, and also matches by `<machine>` alone.
 fn matches_node_name(pattern: &str, node: &Node) -> bool {
     glob_match(pattern, &node.key)
         || node.key.split_once(HOST_SEPARATOR).is_some_and(|(machine, _)| glob_match(pattern, machine))

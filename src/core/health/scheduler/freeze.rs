@@ -79,9 +79,9 @@ impl ProbeScheduler {
         }
     }
 
-    /// Counts the targets of an address family whose probes cannot be sent. Probes that fail for lack of a
-    /// local resource, such as file descriptors, count only if no probe can be sent at all, since otherwise
-    /// some get through.
+    /// Counts the addresses in `family` to which this server cannot send health probes, which suggests that
+    /// its own network has failed. Probes that fail for lack of a local resource, such as file descriptors,
+    /// count only if no probe can be sent at all, since otherwise some get through.
     fn count_unsent(&self, family: IpFamily, now: Instant) -> TargetFraction {
         // Targets that this server has never reached, or not within `MAX_VERDICT_AGE`, count only if it
         // reaches no other target either.
@@ -108,7 +108,8 @@ impl ProbeScheduler {
         TargetFraction { count: if unsent == total { total } else { unroutable }, total }
     }
 
-    /// Returns why probes cannot be sent, or `None` unless the server is isolated for that reason.
+    /// Returns why this server cannot send health probes, or `None` unless it considers itself cut off from
+    /// the network for that reason.
     pub(super) fn connectivity_loss(&self) -> Option<Arc<ConnectivityLoss>> {
         let is_cut_off = |family: IpFamily| {
             let detector = &self.detectors[family as usize];
@@ -124,9 +125,9 @@ impl ProbeScheduler {
         Some(Arc::new(ConnectivityLoss { only_family: other_family_works.then_some(family), last_error }))
     }
 
-    /// Handles a target's first success after probes that could not be sent, by clearing the send errors of
-    /// all targets in its address family. A target that still cannot be probed is marked again by its next
-    /// probe.
+    /// Clears the recorded send errors of all probed addresses in one family, after the address with the
+    /// serial number `serial` had its first success following probes that could not be sent. An address that
+    /// still cannot be probed is marked again by its next probe.
     pub(super) fn clear_send_errors(&mut self, serial: u64) {
         let Some(family) =
             self.targets.get(&serial).map(|scheduled| IpFamily::from_address(scheduled.spec.probe_addr.ip()))
@@ -150,7 +151,8 @@ impl ProbeScheduler {
         }
     }
 
-    /// Returns the targets probed over an address family, excluding canaries.
+    /// Iterates over the node addresses that are probed over `family`, excluding canaries (reference
+    /// addresses that only test this server's connectivity).
     fn family_targets(&self, family: IpFamily) -> impl Iterator<Item = &ScheduledTarget> {
         self.targets
             .values()

@@ -124,7 +124,7 @@ pub struct ProbeScheduler {
 }
 
 impl ProbeScheduler {
-    /// Creates a scheduler without targets.
+    /// Creates a scheduler of health probes that has no addresses to probe yet.
     pub fn new(now: Instant) -> ProbeScheduler {
         ProbeScheduler {
             targets: HashMap::new(),
@@ -144,8 +144,9 @@ impl ProbeScheduler {
         }
     }
 
-    /// Replaces the set of probed targets. A target that is probed the same way as before
-    /// (`ProbeSpec::has_same_probe`) keeps its state and its probes in flight, even if it was renamed.
+    /// Replaces the set of addresses to probe with `list`, and appends the resulting work, such as probes to
+    /// cancel, to `actions`. An address that is probed the same way as before (`ProbeSpec::has_same_probe`)
+    /// keeps its state and its probes in flight, even if it was renamed.
     pub fn set_targets(&mut self, list: &ProbeList, now: Instant, actions: &mut Vec<SchedulerAction>) {
         self.isolation_config = list.isolation_config.clone();
         let canary = |target: ProbeTarget| ProbeListEntry {
@@ -190,7 +191,7 @@ impl ProbeScheduler {
         }
     }
 
-    /// Returns whether the target with this serial number is still being probed.
+    /// Returns whether the address with the serial number `target` is still being probed.
     pub fn has_target(&self, target: u64) -> bool {
         self.targets.contains_key(&target)
     }
@@ -202,14 +203,15 @@ impl ProbeScheduler {
     }
 
     /// Returns when to call [`ProbeScheduler::tick`] next, unless a probe completes earlier. Returns `None`
-    /// if there are no targets.
+    /// if there are no addresses to probe.
     pub fn next_wakeup(&self) -> Option<Instant> {
         let first = self.wakeups.first().map(|(time, _)| *time);
         let sweep = (!self.targets.is_empty()).then_some(self.next_sweep);
         [first, sweep].into_iter().flatten().min()
     }
 
-    /// Runs everything that is due at `now`, and appends the resulting actions to `actions`.
+    /// Runs the probe timers that are due at `now` and expires stale health verdicts. Appends the work for
+    /// the caller, such as probes to start or cancel, to `actions`.
     pub fn tick(&mut self, now: Instant, actions: &mut Vec<SchedulerAction>) {
         self.expire_stale_verdicts(now);
         while let Some(&(time, serial)) = self.wakeups.first()
@@ -374,7 +376,8 @@ impl ProbeScheduler {
         serial
     }
 
-    /// Removes a target and cancels its probes in flight.
+    /// Stops probing the address with the serial number `serial`, and appends the cancellations of its probes
+    /// in flight to `actions`.
     fn remove_target(&mut self, serial: u64, actions: &mut Vec<SchedulerAction>) {
         let Some(scheduled) = self.targets.remove(&serial) else { return };
         if let Some(time) = scheduled.wakeup {

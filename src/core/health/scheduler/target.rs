@@ -60,8 +60,8 @@ impl ScheduledTarget {
         false
     }
 
-    /// Returns whether this server sends the target's probes itself. An external command may fail for reasons
-    /// of its own.
+    /// Returns whether this server sends the address's health probes itself, rather than through an external
+    /// command, which may fail for reasons of its own.
     pub(super) fn is_probed_directly(&self) -> bool {
         !matches!(self.spec.check.kind, CheckKind::Exec(_))
     }

@@ -245,7 +245,7 @@ impl AlertKind {
         }
     }
 
-    /// Returns the severity of this kind.
+    /// Returns the fixed severity of alerts of this kind, such as critical for a cluster that is down.
     pub fn severity(self) -> AlertSeverity {
         match self {
             AlertKind::AllDown
@@ -299,9 +299,9 @@ impl AlertKind {
         }
     }
 
-    /// Returns whether alerts of this kind skip the `hold` delay. If all clusters of a service are down or
-    /// its name was removed, viewers get unreachable addresses or none at all. The expiry of an override
-    /// cannot be transient.
+    /// Returns whether alerts of this kind fire at once, without first having to persist for the `hold`
+    /// delay. If all clusters of a service are down or its name was removed, end users get unreachable
+    /// addresses or none at all. The expiry of an operator's override cannot be transient.
     pub(crate) fn is_urgent(self) -> bool {
         matches!(self, AlertKind::AllDown | AlertKind::AnswersRemoved) || self.is_scheduled()
     }
@@ -313,8 +313,8 @@ impl AlertKind {
         self == AlertKind::SegmentsDiffer
     }
 
-    /// Returns whether conditions of this kind concern a single nameserver or what only it has observed, so
-    /// that no other fleet member can report them.
+    /// Returns whether alerts of this kind concern a single nameserver or what only it has observed, such as
+    /// a failed reload, so that no other nameserver in the fleet can report them.
     pub fn is_server_local(self) -> bool {
         matches!(
             self,
@@ -341,8 +341,8 @@ impl AlertKind {
         )
     }
 
-    /// Returns whether conditions of this kind result from the scheduled expiry of an override. Such
-    /// conditions do not flap, and each occurrence is a new alert.
+    /// Returns whether alerts of this kind result from the scheduled expiry of an operator's override, such
+    /// as a drain. Such alerts do not flap, and each occurrence is a new alert.
     pub(crate) fn is_scheduled(self) -> bool {
         matches!(self, AlertKind::OverrideExpiring | AlertKind::OverrideExpired)
     }
@@ -472,7 +472,8 @@ pub struct AlertCondition {
 }
 
 impl AlertCondition {
-    /// Creates a condition that applies to this server as a whole, and so has no labels.
+    /// Creates an alert condition that applies to this server as a whole, and so has no labels such as
+    /// cluster or node. `since` is the Unix time at which the problem began.
     pub(super) fn server_wide(kind: AlertKind, summary: String, since: Duration) -> AlertCondition {
         AlertCondition {
             identity: AlertKey { kind, labels: Vec::new() },
@@ -483,7 +484,8 @@ impl AlertCondition {
         }
     }
 
-    /// Returns the region of the affected cluster, if any.
+    /// Returns the region of the cluster that this alert condition concerns, or `None` if there is no such
+    /// cluster or it has no region.
     pub(crate) fn region(&self) -> Option<&AffectedRegion> {
         self.place.as_ref()?.region.as_ref()
     }

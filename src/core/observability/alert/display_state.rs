@@ -56,7 +56,7 @@ impl DisplayState {
         (DisplayState::Unknown, "unknown"),
     ];
 
-    /// Returns the human-readable name of the state.
+    /// Returns the human-readable name of this node or cluster state, for status output.
     pub fn display_name(self) -> &'static str {
         DisplayState::ALL[self as usize].1
     }
@@ -84,7 +84,8 @@ impl DisplayState {
         }
     }
 
-    /// Derives a cluster's state from the states of its nodes.
+    /// Combines the states of a cluster's nodes into the state that operators see for the cluster: the nodes'
+    /// common state if they all agree, or else a summary such as "partly down".
     pub fn from_node_states(nodes: &[DisplayState]) -> DisplayState {
         let has_any = |states: &[DisplayState]| nodes.iter().any(|state| states.contains(state));
         match nodes {
@@ -133,7 +134,8 @@ pub struct ClusterNodeStates {
     pub states: Vec<DisplayState>,
 }
 
-/// Returns the states of all nodes, by cluster in inventory order.
+/// Returns the state that operators see (such as up, down or drained) for every node, with one entry per
+/// cluster, indexed by cluster ID.
 pub fn collect_node_states(snapshot: &Snapshot) -> Vec<ClusterNodeStates> {
     let clusters = snapshot.plan.inventory.clusters.iter().zip(&snapshot.pools);
     let (mut is_used, mut addresses) =

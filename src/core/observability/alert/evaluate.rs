@@ -46,8 +46,9 @@ pub struct ConfigErrorSummary {
     pub other_error_count: usize,
 }
 
-/// Returns the conditions derived from the health state in a snapshot, or `None` while the server is warming
-/// up. `now` and `unix_time` must be the same moment.
+/// Returns the alert conditions derived from node health in a snapshot, such as nodes or clusters that are
+/// down, or `None` while the first probes after startup are still running. `now` and `unix_time` must be the
+/// same moment.
 pub fn health_conditions(
     snapshot: &Snapshot,
     now: Instant,
@@ -178,7 +179,8 @@ pub fn probe_lag_condition(lag: Duration, unix_time: Duration) -> Option<AlertCo
         .then(|| AlertCondition::server_wide(AlertKind::ProbesBehind, sanitize_line(&summary), since))
 }
 
-/// Builds the condition for a rejected reload.
+/// Builds the alert condition which says that a reload failed with `errors`, so the previous configuration is
+/// still running.
 pub fn rejected_reload_condition(errors: &ConfigErrorSummary) -> AlertCondition {
     config_error_condition(
         AlertKind::ReloadRefused,
@@ -197,7 +199,8 @@ pub fn failed_expectation_condition(errors: &ConfigErrorSummary) -> AlertConditi
     )
 }
 
-/// Builds a server-wide condition whose summary is `prefix`, the first error, and the number of other errors.
+/// Builds a server-wide alert condition for configuration errors. Its summary is `prefix`, the first error,
+/// and the number of other errors.
 fn config_error_condition(
     kind: AlertKind,
     prefix: &str,
@@ -211,7 +214,8 @@ fn config_error_condition(
 /// The maximum number of clusters that a summary names.
 const MAX_NAMED_CLUSTERS: usize = 5;
 
-/// Returns a condition if demand exceeds the available capacity.
+/// Returns an alert condition if the clients' estimated demand exceeds the capacity of the clusters available
+/// to them. Returns `None` if no cluster reports its load.
 fn capacity_shortage_condition(snapshot: &Snapshot, now: Duration) -> Option<AlertCondition> {
     let reranking = &snapshot.rank_adjustments;
     // Without any reported load, demand is only an estimate and does not justify an alert.
@@ -375,7 +379,8 @@ fn is_inhibited_by_all_down(snapshot: &Snapshot, pool: &PoolEvaluation<'_>) -> b
 }
 
 /// Builds the `AllDown` alert condition for a group of services that has no healthy node in any cluster.
-/// `pools` are all pools in use, and `impact` is the effect on the group's viewers.
+/// `pools` holds the node health for every cluster, check and address family in use, and `impact` is the
+/// effect on the services' end users.
 fn all_down_condition(
     snapshot: &Snapshot,
     group: &ServiceGroup,
@@ -423,8 +428,8 @@ fn all_down_condition(
     }
 }
 
-/// Builds the condition for an address that is down or partially failing under the check that services use.
-/// The caller fills in the affected cluster and the start time.
+/// Builds the alert condition for the node address `member`, which is down or fails intermittently under the
+/// health check that services use. The caller fills in the affected cluster and the start time.
 fn node_condition(
     kind: AlertKind,
     pool: &PoolEvaluation<'_>,

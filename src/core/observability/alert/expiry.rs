@@ -14,8 +14,8 @@ use crate::topology::cluster::ClusterId;
 /// A certificate that expires within this time is worth paging someone.
 const CRITICAL_EXPIRY_WINDOW: Duration = Duration::from_secs(2 * 86_400);
 
-/// Returns the conditions for the expiring certificates and the expiring or expired overrides in a snapshot.
-/// `now` and `unix_time` must be the same moment.
+/// Returns the alert conditions for nodes' TLS certificates that expire soon, and for operator overrides
+/// (such as drains) that are expiring or have expired. `now` and `unix_time` must be the same moment.
 pub fn expiry_conditions(snapshot: &Snapshot, now: Instant, unix_time: Duration) -> Vec<AlertCondition> {
     let all_clusters = describe_clusters(&snapshot.plan.inventory);
     let mut conditions = Vec::new();
@@ -58,8 +58,8 @@ pub fn expiry_conditions(snapshot: &Snapshot, now: Instant, unix_time: Duration)
     conditions
 }
 
-/// Returns the conditions for a target's certificate that expires soon: a warning, plus a critical one in its
-/// last days.
+/// Returns the alert conditions for a probed node's TLS certificate that expires soon: a warning, plus a
+/// critical one in its last days.
 fn certificate_conditions(
     state: &TargetState,
     certificate: CertificateExpiry,
@@ -101,7 +101,8 @@ fn certificate_conditions(
     critical.into_iter().chain([condition(AlertKind::CertificateExpiring, within, is_critical)])
 }
 
-/// Builds the condition for an expiring or expired override. `status` is a phrase such as "has expired".
+/// Builds the alert condition for `live`, an operator's override (such as a drain) that is expiring or has
+/// expired. `status` is a phrase such as "has expired".
 fn override_condition(
     live: &RuntimeOverride,
     kind: AlertKind,
@@ -124,7 +125,7 @@ fn override_condition(
     }
 }
 
-/// Returns the time until an override expires, or zero if it has no expiry.
+/// Returns the time until an operator's override (such as a drain) expires, or zero if it has no expiry.
 fn time_remaining(live: &RuntimeOverride, now: Instant) -> Duration {
     live.until.map(|until| until.saturating_duration_since(now)).unwrap_or_default()
 }

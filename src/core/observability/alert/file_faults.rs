@@ -17,7 +17,8 @@ pub struct FileFault {
     pub reason: Arc<str>,
 }
 
-/// Returns one condition for all state files that cannot be written, because they share a cause.
+/// Returns a single alert condition for all state files that cannot be written, because they share a cause,
+/// or `None` if `faults` is empty.
 pub fn unwritable_state_condition(faults: &[FileFault]) -> Option<AlertCondition> {
     let first = faults.iter().min_by_key(|fault| fault.since)?;
     let names: Vec<&str> = faults.iter().map(|fault| &*fault.file).collect();
@@ -49,8 +50,8 @@ const CERTIFICATE_WARNING_PERIOD: Duration = Duration::from_secs(7 * 86_400);
 /// days and are renewed halfway through.
 const CERTIFICATE_LIFETIME_DIVISOR: u32 = 4;
 
-/// Returns a condition if the `[https]` certificate expires soon. `remaining` is the time until it expires,
-/// and `lifetime` is its total validity period.
+/// Returns an alert condition if this server's own `[https]` certificate expires soon. `remaining` is the
+/// time until it expires, and `lifetime` is its total validity period.
 pub fn listener_certificate_condition(
     remaining: Duration,
     lifetime: Duration,
@@ -81,8 +82,8 @@ pub fn closed_listener_condition(errors: &[Arc<str>], since: Duration) -> Option
     (!errors.is_empty()).then(|| AlertCondition::server_wide(AlertKind::ListenerClosed, summary(), since))
 }
 
-/// Returns a condition for each unusable GeoIP database, geofeed or RTT table. Its last good contents stay in
-/// use.
+/// Returns an alert condition for each unusable GeoIP database, geofeed or RTT table. Its last good contents
+/// stay in use.
 pub fn unusable_source_conditions(faults: &[FileFault]) -> impl Iterator<Item = AlertCondition> {
     faults.iter().map(|fault| AlertCondition {
         identity: AlertKey {

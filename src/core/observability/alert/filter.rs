@@ -19,7 +19,8 @@ pub struct AlertFilter {
 }
 
 impl AlertFilter {
-    /// Returns whether an alert passes the filter.
+    /// Returns whether an alert has the minimum severity, and one of the kinds and regions, that this filter
+    /// selects for a notification destination.
     pub fn matches(&self, alert: &Alert) -> bool {
         let kind = alert.identity.kind;
         let is_in_region = match &alert.region {

@@ -57,8 +57,9 @@ impl FlapMonitor {
         FlapMonitor { clusters: reported.iter().filter_map(restore).collect(), ..FlapMonitor::default() }
     }
 
-    /// Records the `conditions` derived from `snapshot`, and returns a condition for each flapping cluster.
-    /// `now` and `unix_time` must be the same moment.
+    /// Records the cluster outages among the alert `conditions` derived from `snapshot`, and returns an alert
+    /// condition for each cluster that is flapping (going down repeatedly). `now` and `unix_time` must be the
+    /// same moment.
     pub fn update(
         &mut self,
         snapshot: &Snapshot,
@@ -112,7 +113,8 @@ impl FlapMonitor {
     }
 }
 
-/// Builds the condition for a cluster that went down `failure_count` times within the flap window.
+/// Builds the alert condition for a flapping cluster, which went down `failure_count` times within 30
+/// minutes. `last_outage` is the condition for its latest outage.
 fn flapping_condition(
     cluster: &Arc<str>,
     failure_count: usize,
@@ -150,7 +152,7 @@ fn is_in_drill(pools: &ClusterPools) -> bool {
         .any(|state| state.local_verdict.current_cause().is_some_and(|cause| cause.layer == DRILL_LAYER))
 }
 
-/// Returns whether overrides keep all nodes of a cluster out of rotation.
+/// Returns whether operator overrides (`drain` or `down`) keep all nodes of a cluster out of DNS responses.
 fn is_withdrawn_by_override(pools: &ClusterPools) -> bool {
     let is_out = |kind| matches!(kind, OverrideKind::Drain | OverrideKind::Down);
     !pools.overrides.is_empty()

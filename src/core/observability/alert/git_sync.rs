@@ -73,8 +73,8 @@ pub fn short_commit_id(id: &str) -> &str {
     id.get(..12).unwrap_or(id)
 }
 
-/// Returns the conditions for a rejected commit, an unreachable repository and a pinned commit, as far as
-/// they apply.
+/// Returns the alert conditions for the Git repository that the configuration is pulled from: a rejected
+/// commit, an unreachable repository and a pinned commit, as far as they apply.
 pub fn repository_conditions(state: &GitSyncState) -> Vec<AlertCondition> {
     let GitSyncState { branch, active_commit, .. } = state;
     let condition =

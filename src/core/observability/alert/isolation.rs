@@ -10,8 +10,8 @@ use crate::health::quorum::VoteStatus;
 use crate::health::verdict::Verdict;
 use crate::topology::cluster::IpFamily;
 
-/// Returns a condition if this server considers itself isolated, or cannot determine whether its own network
-/// or all nodes failed. `now` and `unix_time` must be the same moment.
+/// Returns an alert condition if this server considers itself cut off from the network, or cannot determine
+/// whether its own network or all nodes failed. `now` and `unix_time` must be the same moment.
 pub(super) fn isolation_condition(
     snapshot: &Snapshot,
     now: Instant,
@@ -93,7 +93,8 @@ fn detect_ambiguous_outage(snapshot: &Snapshot) -> Option<(String, Instant)> {
     Some((summary, last))
 }
 
-/// Returns a summary and start time if nothing responds over one address family and the fault may be local.
+/// Returns an alert summary and start time if no node responds over one address family (IPv4 or IPv6), and
+/// the fault may be in this server's own network.
 fn detect_isolated_family(snapshot: &Snapshot) -> Option<(String, Instant)> {
     let family = IpFamily::ALL.into_iter().find(|family| snapshot.isolated[*family as usize])?;
     let down = all_targets(snapshot)

@@ -103,7 +103,7 @@ impl AlertManager {
         AlertManager { timing, ..AlertManager::default() }
     }
 
-    /// Replaces the timing settings.
+    /// Replaces the delays after which alerts fire, resolve, are grouped and are repeated.
     pub fn set_timing(&mut self, timing: AlertTiming) {
         self.timing = timing;
     }
@@ -120,7 +120,8 @@ impl AlertManager {
         }
     }
 
-    /// Sets the complete list of active conditions. Any other condition is considered cleared.
+    /// Gives the alert manager the complete list of problems (alert conditions) that are `active` at `now`.
+    /// Any other condition is considered cleared.
     pub fn update_conditions(&mut self, active: Vec<AlertCondition>, now: Duration) {
         self.advance_clock(now);
         self.has_conditions = true;
@@ -153,7 +154,8 @@ impl AlertManager {
         });
     }
 
-    /// Advances to `now` and returns the notifications that are due, resolutions first.
+    /// Advances the alert timers to the Unix time `now` and returns the notifications that are due, those for
+    /// resolved alerts first.
     pub fn tick(&mut self, now: Duration) -> Vec<Notification> {
         self.advance_clock(now);
         for alert in self.alerts.values_mut() {
@@ -224,8 +226,8 @@ impl AlertManager {
         }
     }
 
-    /// Marks the conditions that have been active long enough as reported, and returns one notification per
-    /// group.
+    /// Fires the pending alerts whose problems have persisted long enough, marking them as reported. Returns
+    /// one notification for each group of alerts with the same kind and the same cluster or region.
     fn fire_due_alerts(&mut self, now: Duration) -> Vec<Notification> {
         let timing = self.timing;
         let due_time = |alert: &TrackedAlert| match alert.phase {
@@ -298,8 +300,8 @@ impl AlertManager {
             .collect()
     }
 
-    /// Removes the alerts whose conditions have been clear long enough, and returns one notification per
-    /// group.
+    /// Removes the firing alerts whose problems have been gone long enough, and returns one "resolved"
+    /// notification for each group of alerts that were reported together.
     fn resolve_cleared_alerts(&mut self, now: Duration) -> Vec<Notification> {
         let timing = self.timing;
         let mut groups: BTreeMap<Arc<AlertGroup>, DueAlerts> = BTreeMap::new();
@@ -332,7 +334,8 @@ impl AlertManager {
         notifications
     }
 
-    /// Returns a reminder for each group that is still firing `repeat` after its last notification.
+    /// Returns a reminder for each group of alerts that is still firing when the configured `repeat` interval
+    /// has passed since its last notification.
     fn repeat_firing_alerts(&mut self, now: Duration) -> Vec<Notification> {
         let mut groups: BTreeMap<Arc<AlertGroup>, (Duration, Vec<AlertKey>)> = BTreeMap::new();
         for (key, alert) in &self.alerts {
@@ -390,7 +393,9 @@ impl AlertManager {
         counts
     }
 
-    /// Builds the notification about `members`, a non-empty subset of the alerts in `group`.
+    /// Builds the notification that the alerts in `members` have fired, are still firing or have resolved, as
+    /// `event` says. They must be a non-empty subset of `group`, the alerts that are reported together.
+    /// `counts` gives the totals for the summary line.
     fn build_notification(
         &self,
         event: AlertEvent,
@@ -422,8 +427,8 @@ impl AlertManager {
     }
 }
 
-/// Returns what a condition's alert is grouped by in notifications: its region if that has an outage of the
-/// same kind, otherwise its cluster. Returns `None` if it concerns no cluster.
+/// Returns what an alert is grouped by in notifications: its cluster's region if `regional_outages` lists
+/// that region with the same alert kind, otherwise its cluster. Returns `None` if it concerns no cluster.
 fn grouping_scope(
     condition: &AlertCondition,
     regional_outages: &BTreeSet<(AlertKind, Arc<str>)>,

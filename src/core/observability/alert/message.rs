@@ -134,7 +134,8 @@ pub(crate) fn alert_to_json(alert: &Alert) -> Value {
     })
 }
 
-/// Formats one line per listed alert, up to the length limit, and counts the omitted alerts.
+/// Formats the body of an alert notification: one line per alert with its summary and start time, up to the
+/// length limit, followed by the number of omitted alerts.
 fn format_details(notification: &Notification) -> String {
     if notification.alerts.is_empty() {
         return "details omitted (too long for this receiver); run `steerdns status` to see them".into();
@@ -193,8 +194,8 @@ pub fn format_bot_message(
     }
 }
 
-/// Returns the next shorter form of a notification that a receiver rejected: first only the summary, then a
-/// truncated summary. Returns `None` if it is already short.
+/// Returns a shorter form of an alert notification that its destination (such as a webhook) rejected: first
+/// only the summary, then a truncated summary. Returns `None` if it is already short.
 pub fn shorten_notification(notification: &Notification) -> Option<Notification> {
     let mut summary = notification.summary.clone();
     if notification.alerts.len() < 2 {

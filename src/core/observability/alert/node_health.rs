@@ -16,7 +16,7 @@ use crate::health::verdict::Verdict;
 use crate::steering::choose::PoolStatus;
 use crate::topology::cluster::{CheckId, Cluster, ClusterId, IpFamily, Node, OverrideKind};
 
-/// Drops the conditions of clusters that no service uses, because they affect no viewer.
+/// Drops the alert conditions about clusters that no service uses, because they affect no end user.
 pub(super) fn retain_used_clusters(conditions: &mut Vec<AlertCondition>, snapshot: &Snapshot) {
     let inventory = &snapshot.plan.inventory;
     let used: HashSet<_> =
@@ -195,7 +195,7 @@ impl<'s> PoolEvaluation<'s> {
         &self.pools.targets
     }
 
-    /// Returns whether the check combines other checks.
+    /// Returns whether the health check under which these nodes are evaluated is a composite of other checks.
     pub(super) fn is_layered(&self) -> bool {
         matches!(self.plan.checks[usize::from(self.check.0)].kind, CheckKind::Composite(_))
     }

@@ -96,7 +96,8 @@ pub struct Alert {
 }
 
 impl Alert {
-    /// Creates the alert for a condition.
+    /// Creates the alert that is shown and sent for a detected problem, copying the `condition`'s kind,
+    /// labels, summary, start time and region.
     pub(crate) fn from_condition(condition: &AlertCondition) -> Alert {
         Alert {
             identity: condition.identity.clone(),
@@ -205,7 +206,8 @@ impl CountPhrases {
     }
 }
 
-/// Returns the unit that a summary counts: the condition's cluster key, and its node key if it has one.
+/// Returns the name of the cluster that an alert condition concerns, and of the node if there is one, so that
+/// notification summaries can count them. Returns `None` if it concerns no cluster.
 pub(super) fn cluster_and_node(condition: &AlertCondition) -> Option<(&Arc<str>, Option<&Arc<str>>)> {
     let AffectedCluster { cluster, .. } = condition.place.as_ref()?;
     Some((cluster, condition.identity.label(AlertLabel::Node)))

@@ -38,8 +38,8 @@ pub(super) fn override_impact(
     groups.filter_map(group_impact).max().unwrap_or_default()
 }
 
-/// Returns a condition for each set of overrides that covers every node of a service. A set that comes only
-/// from the configuration is not reported.
+/// Returns an alert condition for each set of operator overrides (`drain`, `down` or `up`) that covers every
+/// node of a service. A set that comes only from the configuration is not reported.
 pub(super) fn all_overridden_conditions(
     snapshot: &Snapshot,
     to_unix_time: impl Fn(Instant) -> Duration,

@@ -210,7 +210,7 @@ impl fmt::Debug for SecretString {
 
 /// Test fixture, also for the tests of other crates.
 impl WebhookEndpoint {
-    /// Returns an endpoint on this machine, without secrets.
+    /// Returns a webhook endpoint for `http://127.0.0.1/`, without a token or headers.
     pub fn localhost() -> WebhookEndpoint {
         let (host, path) = ("127.0.0.1".into(), SecretString("/".into()));
         WebhookEndpoint {

@@ -101,7 +101,8 @@ impl RejectionMonitor {
     }
 }
 
-/// Builds the condition for a sender's streak of rejected UPDATEs.
+/// Builds the alert condition for a sender (a TSIG key) whose dynamic UPDATEs to a zone are being rejected
+/// repeatedly.
 fn rejection_condition(
     UpdateSource { zone, key, cluster }: &UpdateSource,
     streak: &RejectionStreak,

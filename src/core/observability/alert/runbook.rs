@@ -16,6 +16,8 @@ pub const ALERT_PLACEHOLDER: &str = "alert";
 pub struct RunbookLink(pub Arc<MessageTemplate>);
 
 impl Default for RunbookLink {
+    /// Returns the link that alerts carry unless another is configured: the default path of the operations
+    /// runbook.
     fn default() -> RunbookLink {
         RunbookLink(Arc::new(
             MessageTemplate::parse(DEFAULT_RUNBOOK_PATH, &[])

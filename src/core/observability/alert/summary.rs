@@ -64,7 +64,8 @@ impl ActiveProblem {
         }
     }
 
-    /// Returns the value of a label, or an empty string if the label is absent.
+    /// Returns the value of one of this problem's alert labels, such as its cluster or node name, or an empty
+    /// string if the label is absent.
     pub fn label(&self, label: AlertLabel) -> &str {
         self.labels.get(label.name()).map_or("", |value| value)
     }
@@ -154,7 +155,7 @@ impl ProblemSummary {
         sentences.into_iter().filter(|sentence| !sentence.is_empty()).collect::<Vec<_>>().join(". ")
     }
 
-    /// Returns whether all viewers get answers that point to healthy nodes.
+    /// Returns whether all viewers (end users) get DNS answers that point to healthy nodes.
     pub fn are_viewers_served(&self) -> bool {
         self.problems.iter().all(|problem| problem.viewers.are_viewers_served())
     }
@@ -165,7 +166,8 @@ impl ProblemSummary {
     }
 }
 
-/// Returns whether the problem is a `down` override that removes all nodes of a service.
+/// Returns whether this entry of the status summary is about an operator's `down` override that takes all
+/// nodes of a service out of DNS responses.
 fn is_all_forced_down(problem: &ActiveProblem) -> bool {
     problem.alert == AlertKind::AllOverridden.name()
         && problem.label(AlertLabel::Verdict) == OverrideKind::Down.keyword()
@@ -191,7 +193,8 @@ struct SummaryContext<'s> {
 }
 
 impl SummaryContext<'_> {
-    /// Returns a sentence that says that viewers are served, or which of them are not.
+    /// Returns the status summary's sentence on end users: that clients are being served, or which names
+    /// leave them without a healthy node. During startup, it says that the server is warming up.
     fn format_viewer_status(&self) -> String {
         if self.snapshot.is_warming_up {
             return WARM_UP_MESSAGE.into();
@@ -269,7 +272,8 @@ impl SummaryContext<'_> {
         families.into_iter().filter_map(affected_name).collect()
     }
 
-    /// Returns a sentence that names the most severe problem and counts the others.
+    /// Returns the headline of the server's status summary: a sentence that names the most severe problem and
+    /// counts the others, or says that there are none.
     fn format_headline(&self) -> String {
         let Some(first) = warnings_and_above(self.problems).next() else {
             return match self.problems {
@@ -309,8 +313,8 @@ impl SummaryContext<'_> {
         }
     }
 
-    /// Returns the headline for services that have no healthy node. It names the cause if an override removed
-    /// all nodes, or if this server may be isolated.
+    /// Returns the headline of the server's status summary when services have no healthy node. It names the
+    /// cause if an operator's override removed all nodes, or if this server may be cut off from the network.
     fn format_all_down(&self) -> String {
         let down = self.down_services(|_| true);
         let services = match down.first() {
@@ -331,8 +335,8 @@ impl SummaryContext<'_> {
         }
     }
 
-    /// Returns the headline for when there are no problems: the number of nodes, and how many of them are
-    /// removed by overrides.
+    /// Returns the headline of the server's status summary when there are no problems: the number of nodes,
+    /// and how many of them operators have drained or forced down.
     fn format_all_healthy(&self) -> String {
         let nodes = || self.node_states.iter().filter(|nodes| nodes.is_used).flat_map(|nodes| &nodes.states);
         let out =
@@ -347,8 +351,9 @@ impl SummaryContext<'_> {
         }
     }
 
-    /// Returns the headline for a cluster with no healthy node, including the failure cause from its checks.
-    /// Returns `None` if the cluster is down only for one family or some services.
+    /// Returns the headline of the server's status summary for a cluster with no healthy node, including why
+    /// its health checks fail. Returns `None` if the cluster is down only for one address family or some
+    /// services.
     fn format_cluster_down(&self, problem: &ActiveProblem) -> Option<String> {
         let key = problem.label(AlertLabel::Cluster);
         let mut clusters = self.snapshot.plan.inventory.clusters.iter().zip(&self.node_states);
@@ -365,7 +370,7 @@ impl SummaryContext<'_> {
         Some(format!("Cluster {key} is down: 0/{} nodes healthy{cause}", nodes.len()))
     }
 
-    /// Returns the headline for a single failing node.
+    /// Returns the headline of the server's status summary when `problem` is a single failing node.
     fn format_node_down(&self, problem: &ActiveProblem) -> String {
         let [cluster, node] = [AlertLabel::Cluster, AlertLabel::Node].map(|label| problem.label(label));
         let targets = self.snapshot.pools.iter().flat_map(|pools| &pools.targets);

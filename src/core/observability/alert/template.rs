@@ -40,6 +40,8 @@ pub enum TemplateError {
 }
 
 impl fmt::Display for TemplateError {
+    /// Describes the error in an alert message template. An unknown placeholder is not named, because it
+    /// might be a secret.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             TemplateError::Unclosed => f.write_str("`{{` has no closing `}}`"),
@@ -103,7 +105,8 @@ impl MessageTemplate {
         self.render(&|name| Some(form_urlencoded::byte_serialize(values(name)?.as_bytes()).collect()))
     }
 
-    /// Checks that every form field has a name.
+    /// Checks that this alert message template is a form body: `name=value` fields separated by `&`, each
+    /// with a name.
     pub fn validate_form(&self) -> Result<(), TemplateError> {
         let is_field = |field: &str| field.find('=').is_some_and(|pos| pos > 0);
         self.render(&|_| None).split('&').all(is_field).then_some(()).ok_or(TemplateError::InvalidForm)

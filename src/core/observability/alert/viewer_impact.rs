@@ -128,7 +128,8 @@ impl ViewerImpact {
         matches!(self, ViewerImpact::SomeDownNodes | ViewerImpact::SomeUnanswered)
     }
 
-    /// Returns whether all viewers get answers that point to healthy nodes.
+    /// Returns whether, despite this impact, all viewers (end users) get DNS answers that point to healthy
+    /// nodes.
     pub(crate) fn are_viewers_served(self) -> bool {
         self < ViewerImpact::MaybeDownNodes
     }
@@ -213,8 +214,8 @@ impl<'s> ViewerImpactAnalyzer<'s> {
         self.failover_targets.get_or_init(|| FailoverTargets::new(self.snapshot))
     }
 
-    /// Returns all steered names in dynamic zones, grouped so that the names of a group send their clients to
-    /// the same clusters in one address family.
+    /// Returns all names in dynamic (RFC 2136) zones whose answers depend on the client and on node health,
+    /// grouped so that the names of a group send their clients to the same clusters in one address family.
     pub(super) fn dynamic_names(&self) -> &[NameGroup] {
         &self.dynamic_names
     }
@@ -240,8 +241,9 @@ impl<'s> ViewerImpactAnalyzer<'s> {
         groups
     }
 
-    /// Returns whether an `AllDown` or `ClusterDown` alert already reports this impact for all names of the
-    /// service that `names` belongs to.
+    /// Returns whether an alert for `names`, a group of names in a dynamic (RFC 2136) zone, would be
+    /// redundant: an `AllDown` or `ClusterDown` alert already reports this `impact` on end users for all
+    /// names of their service.
     pub(super) fn is_covered_by_broader_alert(&self, names: &NameGroup, impact: ViewerImpact) -> bool {
         let group_index = usize::from(names.route.group);
         let Some(group) = self.snapshot.plan.groups.get(group_index) else { return false };

@@ -103,7 +103,8 @@ struct ClientOutcome {
 }
 
 impl ExpectationEvaluator<'_> {
-    /// Returns a snapshot in which the nodes matched by `down` have failed.
+    /// Returns a simulated snapshot of node health in which the nodes matched by `down` have failed, for
+    /// testing which answers clients would then get.
     fn simulate_outage(&self, down: &[NodeSelector]) -> Snapshot {
         let inventory = &self.plan.inventory;
         self.publisher.simulate_failure(
@@ -112,8 +113,9 @@ impl ExpectationEvaluator<'_> {
         )
     }
 
-    /// Checks whether the clients in `client_set` get the answer that `expectation` requires. `snapshot` must
-    /// already have the nodes down that the expectation assumes to be down.
+    /// Checks whether the clients in `client_set` get the DNS answer required by `expectation`, an operator's
+    /// assertion in the configuration. `snapshot` must already have the nodes down that the assertion assumes
+    /// to be down.
     fn evaluate(
         &self,
         expectation: &Expectation,
@@ -155,7 +157,8 @@ impl ExpectationEvaluator<'_> {
     }
 
     /// Computes which cluster the clients in the subnet `client` get for the service and address family of
-    /// `route`. `expectation` says whether the simulated query carries an ECS option.
+    /// `route`. `expectation`, the operator's assertion that is being tested, says whether the simulated
+    /// query carries an ECS option.
     fn outcome_for_client(
         &self,
         expectation: &Expectation,
@@ -198,8 +201,9 @@ impl ExpectationEvaluator<'_> {
         client_set.partition_by_list(map).into_iter().map(to_outcome).collect()
     }
 
-    /// Checks that enough clients get healthy nodes in the `expected` clusters. If not, returns a sentence
-    /// that says what the largest remaining subset gets, and the address of one client in it.
+    /// Checks that clients get healthy nodes in the `expected` clusters, for at least the fraction of them
+    /// that `expectation` (an operator's assertion about answers) requires. If not, returns a sentence that
+    /// says what the largest remaining subset gets, and the address of one client in it.
     fn find_cluster_mismatch(
         &self,
         expectation: &Expectation,
@@ -246,7 +250,9 @@ impl ExpectationEvaluator<'_> {
         Some((message, largest.example))
     }
 
-    /// Explains why one client gets its answer.
+    /// Explains why the address `client` gets its answer for the service and address family of `route`.
+    /// `expectation`, the operator's assertion that is being tested, says whether the simulated query carries
+    /// an ECS option.
     fn explain_answer(
         &self,
         expectation: &Expectation,
@@ -344,7 +350,8 @@ fn simulate_query_source(known_by: SlotSource, client: IpAddr) -> (Option<Client
     }
 }
 
-/// Formats selectors as a list: `` `sin`, `region:europe` ``.
+/// Formats the selectors by which an operator names nodes, clusters or regions as a list:
+/// `` `sin`, `region:europe` ``.
 fn format_selectors(selectors: &[NodeSelector]) -> String {
     selectors.iter().map(|selector| format!("`{selector}`")).collect::<Vec<_>>().join(", ")
 }

@@ -199,8 +199,8 @@ pub fn explain_name(
     }
 }
 
-/// Describes the address that was used for steering, and why it is the client subnet's or the resolver's.
-/// `is_distrusted` says whether the resolver is listed in `[ecs] distrust`.
+/// Describes, for `explain` output, the client address by which the cluster was chosen, and why it is the ECS
+/// subnet's or the resolver's. `is_distrusted` says whether the resolver is listed in `[ecs] distrust`.
 fn describe_client(
     client: &SteeringClient,
     subnet: Option<&ClientSubnet>,
@@ -231,7 +231,8 @@ fn describe_client(
     }
 }
 
-/// Formats what one geolocation source has for an address.
+/// Formats one geolocation source's result for an address: the source's name with the matching network and
+/// its location, or with "no match".
 fn format_source_data(source: &SourceLookup) -> String {
     match &source.result {
         Some((location, network)) => format!("{}: {network} ({})", source.source, format_location(location)),
@@ -367,7 +368,8 @@ impl AnswerExplanation {
         self.rule.strip_prefix("rule ").map_or_else(|| self.rule.clone(), |rest| format!("#{rest}"))
     }
 
-    /// Formats a cluster's cost in ms, or `-` if no costs are known.
+    /// Formats the latency cost by which the cluster `entry` is ranked, in ms with `decimals` decimal places,
+    /// or returns `-` if no cluster in this explanation has a cost.
     fn format_cost(&self, entry: &ExplainedCluster, decimals: usize) -> String {
         let has_costs = self.list.iter().any(|entry| entry.display_cost_ms() > 0.0);
         if has_costs { format!("{:.decimals$}ms", entry.display_cost_ms()) } else { "-".into() }

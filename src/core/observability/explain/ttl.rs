@@ -55,7 +55,8 @@ pub(super) fn explain_ttl(
     }
 }
 
-/// Describes why a TTL was reduced to `secs`.
+/// Describes, for `explain` output, why an answer's TTL was reduced to `secs`, such as an operator's override
+/// that expires then.
 fn describe_ttl_reason(reason: TtlReason, secs: u32) -> String {
     match reason {
         TtlReason::Suspect => format!("a suspect node will be marked up or down within {secs}s"),

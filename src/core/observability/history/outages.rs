@@ -80,7 +80,7 @@ impl OutageTracker {
         changed
     }
 
-    /// Returns the ongoing outages.
+    /// Iterates over the outages that have not ended, each for one node address under one health check.
     pub fn ongoing_outages(&self) -> impl Iterator<Item = &TargetOutage> {
         self.clusters.iter().flatten().filter_map(|tracker| tracker.outage.as_ref())
     }
@@ -218,7 +218,8 @@ struct TargetObservation<'s> {
 }
 
 impl TargetObservation<'_> {
-    /// Returns the kind of the active override on the target's node, if any.
+    /// Returns the kind (`drain`, `down` or `up`) of the operator override that is active on this probed
+    /// address's node, or `None` if there is none.
     fn override_kind(&self) -> Option<OverrideKind> {
         self.pools
             .overrides
@@ -227,13 +228,13 @@ impl TargetObservation<'_> {
             .map(|effective| effective.kind)
     }
 
-    /// Returns whether a `drain` or `down` override applies to the target's node.
+    /// Returns whether an operator's `drain` or `down` override applies to this probed address's node.
     fn is_withdrawn_by_override(&self) -> bool {
         matches!(self.override_kind(), Some(OverrideKind::Drain | OverrideKind::Down))
     }
 
-    /// Returns why the target's address is still in DNS responses that depend on its check although it is
-    /// down, phrased as the end of a sentence. Returns `None` if no such response contains it.
+    /// Returns why this probed address, although it is down, is still in DNS responses that depend on its
+    /// health check, phrased as the end of a sentence. Returns `None` if no such response contains it.
     fn still_served_reason(&self) -> Option<&'static str> {
         let (plan, target) = (&self.snapshot.plan, &self.state.target);
         let cluster = plan.inventory.cluster(target.cluster);

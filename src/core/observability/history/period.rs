@@ -21,7 +21,7 @@ pub struct ReportPeriod {
 }
 
 impl ReportPeriod {
-    /// Returns whether a time is in the period.
+    /// Returns whether the Unix time `ms`, in milliseconds, is in the period, including both ends.
     pub fn contains(self, ms: u64) -> bool {
         (self.since_ms..=self.until_ms).contains(&ms)
     }
@@ -31,7 +31,9 @@ impl ReportPeriod {
         since_ms <= self.until_ms && until_ms >= self.since_ms
     }
 
-    /// Returns whether a report for this period needs a history entry with this `kind` tag, written at `ms`.
+    /// Returns whether an incident report for this period needs the history log entry with the `kind` tag
+    /// (such as `outage`) that was written at Unix time `ms`. Some entries outside the period are needed to
+    /// know the state within it.
     pub fn needs_entry(self, kind: &str, ms: u64) -> bool {
         let lookback_ms = match kind {
             "server" | "start" | "stop" | "dropped" => return true,

@@ -194,7 +194,8 @@ impl IncidentReport {
 /// What servers logged about one subject, as (start time, server name, interval).
 type ServerObservations<'t, T> = Vec<(u64, &'t str, &'t LoggedInterval<T>)>;
 
-/// Groups observations into episodes. Observations that overlap in time belong to the same episode.
+/// Groups the intervals that servers logged, such as outages of one node, into episodes: intervals that
+/// overlap in time belong to the same episode. The episodes are in time order.
 fn split_into_episodes<T>(mut observations: ServerObservations<'_, T>) -> Vec<ServerObservations<'_, T>> {
     observations.sort_by_key(|(since_ms, ..)| *since_ms);
     let (mut episodes, mut until_ms): (Vec<ServerObservations<'_, T>>, u64) = (Vec::new(), 0);

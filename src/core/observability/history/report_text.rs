@@ -60,7 +60,8 @@ pub fn build_report_document(report: &IncidentReport, utc_offset_secs: i64) -> R
     }
 }
 
-/// Returns the key findings, which appear at the top of the report.
+/// Returns the sentences at the top of an incident report that state its key findings, such as how many nodes
+/// were down.
 fn summarize_findings(report: &IncidentReport) -> Vec<String> {
     let mut findings = Vec::new();
     let count_nodes = |predicate: fn(&NodeFailure) -> bool| {
@@ -190,7 +191,7 @@ struct ReportSectionBuilder<'s> {
 }
 
 impl ReportSectionBuilder<'_> {
-    /// Builds the table of node failures. Similar failures in a cluster share a row.
+    /// Builds the incident report's table of node failures. Similar failures in a cluster share a row.
     fn failures_section(&self) -> ReportSection {
         let groups = group_similar(&self.report.failures, FAILURE_MERGE_WINDOW_MS, |failure| {
             ((&failure.cluster, failure.stayed, failure.ended), failure.since, failure.until)
@@ -266,8 +267,9 @@ impl ReportSectionBuilder<'_> {
         section
     }
 
-    /// Builds the table of traffic shifts in which clients bypassed a nearer cluster that could have served
-    /// them.
+    /// Builds the incident report's "Avoidable rerouting" table, of the periods in which clients bypassed a
+    /// nearer cluster that could have served them. Each of `groups` holds similar periods and yields at most
+    /// one row.
     fn avoidable_shifts_section(&self, groups: &[Vec<&TrafficShift>]) -> ReportSection {
         let rows = groups.iter().filter_map(|group| {
             let idle = group[0].key.idle.as_ref()?;
@@ -331,7 +333,7 @@ impl ReportSectionBuilder<'_> {
         )
     }
 
-    /// Builds the table of changes from the audit log.
+    /// Builds the incident report's table of the changes recorded in the audit log.
     fn changes_section(&self) -> ReportSection {
         let rows = self.report.changes.iter().map(|entry| {
             let change = &entry.content;
@@ -353,7 +355,7 @@ impl ReportSectionBuilder<'_> {
         )
     }
 
-    /// Builds the table of alerts that fired or resolved.
+    /// Builds the incident report's table of alerts that fired or resolved.
     fn alerts_section(&self) -> ReportSection {
         let rows = self.report.alerts.iter().map(|entry| {
             self.build_row(
@@ -366,7 +368,7 @@ impl ReportSectionBuilder<'_> {
         self.build_section("Alerts", &["Alert", "Summary"], rows.collect(), "No alerts fired or resolved.")
     }
 
-    /// Builds the table of notifications and their delivery outcomes.
+    /// Builds the incident report's table of alert notifications, which says whether each was delivered.
     fn notifications_section(&self) -> ReportSection {
         let rows = self.report.notifications.iter().map(|entry| {
             let (notification, reason) = (&entry.content, entry.content.why.as_deref().unwrap_or_default());
@@ -417,7 +419,8 @@ impl ReportSectionBuilder<'_> {
         )
     }
 
-    /// Builds the table of times for which the history is missing or incomplete.
+    /// Builds the incident report's table of periods for which a server's history log is missing or
+    /// incomplete.
     fn gaps_section(&self) -> ReportSection {
         let rows = self.report.gaps.iter().map(|gap| {
             let cells = vec![format_duration_ms(gap.until.0 - gap.since.0), gap.why.clone()];
@@ -433,7 +436,9 @@ impl ReportSectionBuilder<'_> {
         servers.len() > 1 || self.report.gaps.iter().any(|gap| !servers.contains(&gap.server))
     }
 
-    /// Builds a row: the start time, then `cells`, then `servers` if the report involves several.
+    /// Builds a row of an incident report table: the start time, then `cells`, then the names of the
+    /// `servers` that logged the event if the report involves several. `is_severe` marks a row to keep in
+    /// preference to others if the table is too long.
     fn build_row<'n>(
         &self,
         (since, until): (WallTime, WallTime),
@@ -499,7 +504,8 @@ impl ReportSectionBuilder<'_> {
 const SHIFT_COLUMNS: [&str; 8] =
     ["Duration", "From", "To", "Clients", "Top countries", "Added latency", "Reason", "Services"];
 
-/// Returns why a cluster did not get its clients, as a phrase to follow the cluster's name.
+/// Returns why clients were routed past their preferred cluster, as a phrase to follow the cluster's name in
+/// an incident report, such as "was down".
 fn describe_skip_reason(reason: DisplacementReason) -> &'static str {
     match reason {
         DisplacementReason::Down => "was down",

@@ -27,8 +27,8 @@ pub struct ServerLog {
 }
 
 impl ServerLog {
-    /// Parses lines that may come from several servers. Lines before the first [`HistoryEvent::Server`] are
-    /// skipped, so input that is not a history yields no log.
+    /// Parses history logs in JSON lines, which may come from several servers, into one log per server. Lines
+    /// before the first [`HistoryEvent::Server`] are skipped, so input that is not a history yields no log.
     pub fn parse_all(lines: &[u8]) -> Vec<ServerLog> {
         let mut logs: Vec<ServerLog> = Vec::new();
         for line in lines.split(|byte| *byte == b'\n').filter(|line| !line.trim_ascii().is_empty()) {
@@ -53,7 +53,8 @@ impl ServerLog {
         ServerLog { name: name.into(), entries: entries.collect() }
     }
 
-    /// Serializes the log in the format that [`ServerLog::parse_all`] parses.
+    /// Serializes this server's history log as JSON lines, starting with a line that names the server.
+    /// [`ServerLog::parse_all`] parses this format.
     pub fn to_json_lines(&self) -> Vec<u8> {
         let ms = self.entries.first().map_or(0, |first| first.ms);
         let header = HistoryEntry { ms, event: HistoryEvent::Server { name: self.name.clone() } };
@@ -261,7 +262,8 @@ impl<'l> ServerTimeline<'l> {
     }
 }
 
-/// Returns why a server wrote nothing after `last`, the final entry of a run.
+/// Returns a phrase that says whether a server was stopped or exited unexpectedly, judging by `last`, the
+/// final history log entry of that run.
 fn shutdown_reason(last: &HistoryEntry) -> &'static str {
     match last.event {
         HistoryEvent::Stop => "the server was stopped",

@@ -211,8 +211,9 @@ impl TrafficShiftTracker {
     }
 }
 
-/// Builds the key that identifies a traffic shift across snapshots: the services of `audience`, the cluster
-/// that its `displaced` clients prefer, why they do not get it, and what they get instead.
+/// Builds the key that identifies a traffic shift (clients that do not get their preferred cluster) across
+/// health snapshots: the services of `audience`, the cluster that its `displaced` clients prefer, why they do
+/// not get it, and what they get instead.
 fn traffic_shift_key(
     snapshot: &Snapshot,
     audience: &ClientGroup,

@@ -34,7 +34,8 @@ pub struct DrainProgress {
 }
 
 impl DrainProgress {
-    /// Describes the progress in one line. `format_seconds` formats a duration.
+    /// Describes in one line how far a drain of nodes has progressed, such as whether cached DNS answers have
+    /// expired and the nodes are safe to stop. `format_seconds` formats a duration.
     pub fn describe(&self, format_seconds: fn(u64) -> String) -> String {
         let mut parts = Vec::new();
         if self.safe_to_stop {
@@ -83,7 +84,7 @@ pub fn format_client_count(count: impl Into<u64>) -> String {
     }
 }
 
-/// Lists the first few names and counts the rest.
+/// Joins the first few `names` with commas and counts the rest, as in "a, b, c and 5 more".
 fn format_names(names: &[impl AsRef<str>]) -> String {
     let listed: Vec<&str> = names.iter().take(MAX_LISTED_NAMES).map(AsRef::as_ref).collect();
     match names.len() - listed.len() {

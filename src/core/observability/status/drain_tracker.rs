@@ -101,9 +101,10 @@ impl DrainTracker {
         DrainTracker { started, histories: HashMap::new() }
     }
 
-    /// Returns the progress of the snapshot's active overrides, followed by that of its scheduled ones;
-    /// `None` for an `up` override, and for one whose nodes are no longer in the configuration. Call this
-    /// regularly, because it notices only what is true at the time of a call.
+    /// Updates and returns how far each operator override in the snapshot has drained its nodes of clients:
+    /// first the active overrides, then the scheduled ones. The entry is `None` for an `up` override, and for
+    /// one whose nodes are no longer in the configuration. Call this regularly, because it notices only what
+    /// is true at the time of a call.
     pub fn update(&mut self, inputs: DrainInputs<'_>) -> Vec<Option<DrainProgress>> {
         let DrainInputs { snapshot, now, .. } = inputs;
         let mut previous = std::mem::take(&mut self.histories);

@@ -110,8 +110,8 @@ pub(super) fn run_auction(
 }
 
 impl LoadAuction<'_> {
-    /// Moves the groups of clients whose cluster no longer accepts them to their cheapest alternative,
-    /// counting the congestion prices of the previous balancing step.
+    /// Moves the groups of clients whose cluster no longer accepts them to the alternative with the lowest
+    /// latency cost, including each cluster's overload surcharge from the previous balancing step.
     fn reassign_forced(&mut self) {
         for group_index in 0..self.state.groups.len() as u32 {
             let group = self.state.groups[group_index as usize];
@@ -126,15 +126,17 @@ impl LoadAuction<'_> {
         }
     }
 
-    /// Returns the cost in ms of sending a group of clients to the cluster at position `rank` in their
-    /// preference list, including that cluster's congestion price.
+    /// Returns the latency cost in ms of sending a group of clients to the cluster at position `rank` in
+    /// their preference list, including the surcharge that the load balancer puts on that cluster if it is
+    /// overloaded.
     fn cost_with_price(&self, group: &SlotGroup, rank: u8) -> f64 {
         let list = &self.input.lists()[group.list as usize];
         self.state.cost_with_stickiness(list, group, rank) + self.prices_ms[list.cluster_at(rank)]
     }
 
-    /// Finds the cheapest cluster that accepts a group of clients, other than the one at position `excluded`
-    /// in their preference list. Returns its position, and its cost in ms including its congestion price.
+    /// Finds the cluster with the lowest latency cost that accepts a group of clients, other than the one at
+    /// position `excluded` in their preference list. Returns its position and its cost in ms, including any
+    /// surcharge for overload, or `None` if there is no such cluster.
     fn best_alternative(&self, group: &SlotGroup, excluded: u8) -> Option<(u8, f64)> {
         let list = &self.input.lists()[group.list as usize];
         let mut best: Option<(u8, f64)> = None;
@@ -294,8 +296,9 @@ impl LoadAuction<'_> {
 }
 
 impl MoveBid {
-    /// Returns how many ms this move would add to the clients' cost, if the cluster that they leave has a
-    /// congestion price of `price_ms`.
+    /// Returns how many ms this proposed move to another cluster would add to the clients' latency cost.
+    /// `price_ms` is the surcharge that the load balancer puts on the overloaded cluster that they would
+    /// leave.
     fn loss_ms(&self, price_ms: f64) -> f64 {
         self.break_even_ms - price_ms
     }

@@ -54,7 +54,8 @@ pub(crate) struct PreviousList<'a> {
 }
 
 impl LoadBalancer {
-    /// Creates a balancer without history.
+    /// Creates a balancer, which moves clients away from overloaded clusters, with no load estimates and no
+    /// clients moved yet.
     pub fn new(config: BalanceConfig) -> LoadBalancer {
         LoadBalancer {
             config,
@@ -296,9 +297,10 @@ impl LoadBalancer {
     }
 }
 
-/// Returns the position in a group's preference list to which plain failover sends its clients, without help
-/// from the balancer. That is the first cluster that accepts them, in order of current cost, starting at
-/// their first choice. Returns `None` if the group did not start this step at its first choice.
+/// Returns the position in a group of clients' cluster preference list to which plain failover sends them,
+/// without load balancing. That is the first cluster that accepts them, in order of current latency cost,
+/// starting at their first choice. Returns `None` if they did not start this balancing step at their first
+/// choice.
 fn failover_rank(input: &BalanceInput<'_>, group: &SlotGroup) -> Option<u8> {
     let list = &input.lists()[group.list as usize];
     let is_open =

@@ -127,8 +127,9 @@ impl DemandEstimator {
         demand
     }
 
-    /// Returns the estimated demand, in capacity units, of one slot (a 64th) of the clients that share
-    /// preference list `list`. `weight` is that list's part of all clients.
+    /// Returns the estimated load, in the unit of cluster capacity, that is caused by a 64th (one hash slot)
+    /// of the clients that share the cluster preference list with index `list`. `weight` is that list's part
+    /// of all clients.
     pub(super) fn slot_demand(&self, list: usize, weight: f64) -> f64 {
         self.rates[list] * weight / f64::from(SLOTS)
     }
@@ -143,8 +144,8 @@ impl DemandEstimator {
         }
     }
 
-    /// Returns whether a cluster's load is known from reports. Only then may it shed the clients that it
-    /// would get without load balancing.
+    /// Returns whether a cluster has reported its load recently enough for it to count as known. Only then
+    /// may the balancer move away clients that the cluster would get without load balancing.
     pub(super) fn is_load_known(&self, cluster: usize) -> bool {
         self.report_history[cluster].since_last_report.is_some()
     }
@@ -159,8 +160,9 @@ impl DemandEstimator {
         is_open(&cluster) && first_open.is_some_and(|first| self.is_load_known(first))
     }
 
-    /// Corrects the estimated demand of each preference list's clients by comparing the load that clusters
-    /// report with the load expected from `placements`. `elapsed` is the time since the previous call.
+    /// Corrects the estimated demand of each cluster preference list's clients by comparing the load that
+    /// clusters report with the load expected from `placements`, which say where each list's clients are
+    /// currently sent. `elapsed` is the time since the previous call.
     pub(super) fn update_from_reports(
         &mut self,
         input: &BalanceInput<'_>,

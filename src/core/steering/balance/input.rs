@@ -134,8 +134,8 @@ impl<'a> WeightedList<'a> {
         self.weight
     }
 
-    /// Returns the index of the pool kind (a combination of address family, health check and answer size)
-    /// that serves the list's clients.
+    /// Returns the index of the combination of address family, health check and answer size that applies to
+    /// this preference list's clients. It determines which clusters currently accept them.
     pub(crate) fn pool_kind(&self) -> usize {
         self.pool_kind
     }
@@ -182,7 +182,8 @@ impl<'a> ClusterCapacity<'a> {
         self.nominal_capacity * self.available_fraction
     }
 
-    /// Returns the capacity when the whole cluster is up.
+    /// Returns the load that the cluster can carry when all of its nodes are up, in a unit common to all
+    /// clusters.
     pub(crate) fn nominal_capacity(&self) -> f64 {
         self.nominal_capacity
     }

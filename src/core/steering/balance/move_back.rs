@@ -14,11 +14,12 @@ struct CandidateMove {
     to_rank: u8,
 }
 
-/// Moves clients to clusters with a lower current cost, as far as capacity allows, largest gain first.
+/// Moves clients to clusters with a lower current latency cost, as far as capacity allows, largest gain
+/// first.
 ///
-/// A cluster accepts clients up to its low watermark. Clients that return to their first choice may fill it
-/// to the middle watermark, unless it had shed them because of load. A cluster whose load is unknown accepts,
-/// without limit, the clients that it would get without load balancing.
+/// A cluster accepts clients until its utilization reaches the low watermark. Clients that return to their
+/// first choice may fill it to the middle watermark, unless it had sent them away because of load. A cluster
+/// whose load is unknown accepts, without limit, the clients that it would get without load balancing.
 pub(super) fn move_to_cheaper_clusters(
     input: &BalanceInput<'_>,
     config: &BalanceConfig,

@@ -51,6 +51,8 @@ impl LoadWatermarks {
 }
 
 impl Default for LoadWatermarks {
+    /// Returns the default utilization thresholds for load balancing: 80% (low) and 95% (high) of a cluster's
+    /// capacity.
     fn default() -> LoadWatermarks {
         LoadWatermarks { low: 0.8, high: 0.95 }
     }
@@ -79,6 +81,7 @@ pub struct BalanceConfig {
 }
 
 impl Default for BalanceConfig {
+    /// Returns the load balancer settings that apply unless others are configured.
     fn default() -> BalanceConfig {
         BalanceConfig {
             watermarks: LoadWatermarks::default(),

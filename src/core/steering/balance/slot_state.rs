@@ -24,7 +24,8 @@ pub(super) struct SlotPlacement {
 }
 
 impl SlotPlacement {
-    /// Creates a placement with all clients at their first-choice cluster and no past moves.
+    /// Creates the load balancer's record of where one preference list's clients are sent, with all of them
+    /// at their first-choice cluster and no past moves.
     pub(super) fn new() -> SlotPlacement {
         SlotPlacement {
             ranks: [0; SLOT_COUNT],
@@ -120,8 +121,8 @@ impl SlotPlacement {
         }
     }
 
-    /// Returns whether the placement can be dropped: all clients have been at their first-choice cluster for
-    /// at least `quiet_time`.
+    /// Returns whether this record of where the load balancer sends one preference list's clients can be
+    /// dropped: all of them have been at their first-choice cluster for at least `quiet_time`.
     pub(super) fn is_expired(&self, now_ms: u64, quiet_time: Duration) -> bool {
         self.ranks == [0; SLOT_COUNT] && now_ms.saturating_sub(self.last_move_ms) >= to_millis(quiet_time)
     }

@@ -211,8 +211,9 @@ impl StepState {
         }
     }
 
-    /// Returns the weight of clients that a cluster may still shed, out of those that have it as their first
-    /// choice. It must retain a minimum fraction of them.
+    /// Returns how many of the clients whose first choice is `cluster` may still be moved elsewhere to
+    /// relieve it, in the unit of client weight (relative number of clients). It must retain a minimum
+    /// fraction of them.
     fn sheddable_weight(&self, cluster: usize) -> f64 {
         self.retained_weight[cluster] - MIN_RETAINED_FRACTION * self.home_weight[cluster]
     }
@@ -327,9 +328,10 @@ impl StepState {
         moved_index
     }
 
-    /// Returns the cost in ms of the cluster at position `rank` in `list` for a group of clients, without
-    /// congestion prices. Moving anywhere but to the first cluster that accepts them costs slightly more,
-    /// unless their own cluster no longer accepts them.
+    /// Returns the latency cost in ms of the cluster at position `rank` in the preference `list` for a group
+    /// of clients, without any surcharge for overload. To discourage needless moves, moving anywhere but to
+    /// the first cluster that accepts them costs slightly more, unless their own cluster no longer accepts
+    /// them.
     pub(super) fn cost_with_stickiness(&self, list: &WeightedList<'_>, group: &SlotGroup, rank: u8) -> f64 {
         let stickiness =
             if rank == group.initial_rank || rank == group.first_open_rank { 0.0 } else { STICKINESS_MS };

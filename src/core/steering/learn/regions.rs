@@ -35,7 +35,8 @@ pub(super) struct NetworkRegion {
 }
 
 impl NetworkRegion {
-    /// Returns the region and coordinates of a location, or `None` if it lacks a country or coordinates.
+    /// Converts a GeoIP location to the region by which RTT samples are grouped (country, map grid cell and
+    /// carrier ASN), and also returns its coordinates. Returns `None` if it lacks a country or coordinates.
     pub(super) fn from_location(location: &GeoLocation) -> Option<(NetworkRegion, GeoPoint)> {
         let (country, point) = location.country.zip(location.point)?;
         Some((
@@ -48,18 +49,19 @@ impl NetworkRegion {
         ))
     }
 
-    /// Returns the group of all networks in this region's country.
+    /// Returns the key that groups the RTT samples of all client networks in this region's country.
     pub(super) fn country_group(self) -> NetworkGroup {
         NetworkGroup::Country(self.country)
     }
 
-    /// Returns the group of all networks that share this region's country and grid cell.
+    /// Returns the key that groups the RTT samples of all client networks in this region's country and map
+    /// grid cell.
     pub(super) fn cell_group(self) -> NetworkGroup {
         NetworkGroup::Cell(self.country, self.cell)
     }
 
-    /// Returns the group of the carrier's networks in this country, since one AS may have different routes in
-    /// each country.
+    /// Returns the key that groups the RTT samples of all client networks with this region's carrier (ASN)
+    /// and country. The country is included because one AS may have different routes in each country.
     pub(super) fn carrier_group(self) -> NetworkGroup {
         NetworkGroup::Carrier(self.country, self.carrier)
     }
@@ -142,7 +144,8 @@ pub(super) struct PopulatedCell<'g> {
 }
 
 impl ClientGrid {
-    /// Counts the clients in each grid cell from the location table.
+    /// Divides the world into a latitude and longitude grid, and counts each country's client addresses in
+    /// each cell from the GeoIP table `locations`.
     pub(super) fn new(locations: &LocationTable) -> ClientGrid {
         let mut counts = vec![0.0; locations.locations.len()];
         for family in IpFamily::ALL {

@@ -82,8 +82,8 @@ impl ClusterDistances<'_> {
             .is_some_and(|km| micros_to_ms(min_rtt.rtt_micros) < speed_of_light_rtt_ms(km))
     }
 
-    /// Returns the clusters where most RTTs are below the speed-of-light bound, which means that they measure
-    /// a proxy.
+    /// Returns the clusters for which most client RTTs are lower than the speed of light allows for the
+    /// distance. Such samples must have measured a proxy in front of the cluster.
     fn find_proxied_clusters(&self, min_rtts: &[MinRtt]) -> Vec<ClusterId> {
         let mut majorities = vec![0_i64; self.sites.len()];
         for network_rtts in group_by_network(min_rtts) {

@@ -153,8 +153,9 @@ pub(super) struct CollectedSamples {
 }
 
 impl SampleCollector {
-    /// Creates an empty collector. The current window is the last `window_secs` seconds up to the newest
-    /// sample; 0 disables the tracking of recent delay.
+    /// Creates an empty collector of client RTT samples. Those from the last `window_secs` seconds up to the
+    /// newest sample count as recent, and are used to detect routes that are slower than usual; 0 disables
+    /// that.
     pub fn new(window_secs: u32) -> SampleCollector {
         SampleCollector::with_limits(window_secs, DEFAULT_LIMITS)
     }
@@ -202,7 +203,8 @@ impl SampleCollector {
         Some(self.newest_timestamp).filter(|newest| *newest > 0)
     }
 
-    /// Ends the collection and returns the retained samples, sorted and split into past and recent ones.
+    /// Ends the collection of client RTT samples and returns those that were retained: the minimum RTT per
+    /// network and cluster, and the timestamped samples, sorted and split into past and recent ones.
     pub(super) fn finish(self) -> CollectedSamples {
         let (min_rtts, sampling_interval) = self.min_rtts.finish();
         let start_before = |windows: u32| {

@@ -55,7 +55,8 @@ impl BuiltinTable {
         (self == BuiltinTable::Regions || database_count == 0).then_some(self)
     }
 
-    /// Returns the table's name for explanations and the output of `check`.
+    /// Returns the display name of this built-in GeoIP table, such as `built-in country table`, for the
+    /// output of `explain` and `check`.
     pub fn name(self) -> &'static str {
         match self {
             BuiltinTable::Countries => "built-in country table",
@@ -108,7 +109,8 @@ impl BuiltinTable {
         }
     }
 
-    /// Decodes `bytes` in this table's format. Returns `None` if they are corrupt.
+    /// Decodes `bytes` in the format of this built-in GeoIP table (countries or regions) into the location of
+    /// every address. Returns `None` if they are corrupt.
     fn decode(self, bytes: &[u8]) -> Option<LocationTable> {
         match self {
             BuiltinTable::Countries => country_table::decode_table(bytes),

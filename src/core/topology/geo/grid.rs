@@ -57,8 +57,8 @@ impl WorldGridCell {
     }
 }
 
-/// Returns the `(x, y)` position of a point, in cells from the northwest corner. Also works for points
-/// outside the grid.
+/// Returns the `(x, y)` position of a point on the world map's latitude and longitude grid, in cells from the
+/// northwest corner. Also works for points outside the grid.
 pub fn grid_position(point: GeoPoint) -> (f64, f64) {
     ((point.lon() + 180.0) / CELL_WIDTH_DEGREES, (NORTH_EDGE_LAT - point.lat()) / CELL_HEIGHT_DEGREES)
 }

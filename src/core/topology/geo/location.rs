@@ -69,7 +69,8 @@ impl Country {
         self.0
     }
 
-    /// The inverse of [`Country::to_bytes`].
+    /// Parses the two bytes of an ISO country code, as returned by [`Country::to_bytes`]. Returns `None`
+    /// unless both are uppercase ASCII letters.
     pub(super) fn from_bytes(bytes: [u8; 2]) -> Option<Country> {
         bytes.iter().all(u8::is_ascii_uppercase).then_some(Country(bytes))
     }

@@ -45,7 +45,8 @@ impl LocationTable {
         writer.0
     }
 
-    /// Decodes a table. Returns `None` if the input is truncated, has trailing bytes, or is inconsistent.
+    /// Deserializes an address-to-location table written by `encode`. Returns `None` if the input is
+    /// truncated, has trailing bytes, or is inconsistent.
     pub fn decode(bytes: &[u8]) -> Option<LocationTable> {
         let reader = &mut BinaryReader(bytes);
         let (count, byte_len) = (reader.read_u32()? as usize, usize::try_from(reader.read_u64()?).ok()?);
@@ -66,7 +67,8 @@ impl LocationTable {
     }
 }
 
-/// Decodes `count` locations. The first must be the unknown location.
+/// Reads `count` serialized locations. Returns `None` unless they are valid, take up the whole input, and
+/// start with the unknown location (all fields empty).
 fn decode_locations(mut reader: BinaryReader<'_>, count: usize) -> Option<Vec<GeoLocation>> {
     let mut locations = Vec::with_capacity(count);
     for _ in 0..count {

@@ -93,7 +93,8 @@ impl LocationTable {
         LocationTable { locations: interner.locations, ..table }
     }
 
-    /// Merges this table with `lower`, which only fills in missing fields. See [`merge_locations`].
+    /// Merges this address-to-location table with the lower-priority table `lower`, which only fills in the
+    /// fields that an address's location lacks here. See [`merge_locations`].
     pub(super) fn merge_with_fallback(&self, lower: &LocationTable) -> LocationTable {
         self.overlay_ranges(&lower.v4, &lower.v6, |location, lower_id| {
             merge_locations(location, lower.locations[lower_id as usize])
@@ -180,7 +181,8 @@ impl Default for LocationInterner {
 }
 
 impl LocationInterner {
-    /// Creates an interner with space for `capacity` locations.
+    /// Creates an interner, which assigns an ID to each distinct location, with space for `capacity`
+    /// locations. ID 0 is the unknown location.
     pub(super) fn with_capacity(capacity: usize) -> LocationInterner {
         let (ids, hasher) = (HashTable::with_capacity(capacity), DefaultHashBuilder::default());
         let mut interner = LocationInterner { locations: Vec::with_capacity(capacity), ids, hasher };
@@ -260,7 +262,8 @@ fn remap_ranges<A: Copy>(ranges: &[LocationRange<A>], ids: &[u32]) -> Vec<Locati
     remapped
 }
 
-/// Returns the index of the range that contains `address`.
+/// Returns the index of the address range that contains `address`. `ranges` must be sorted, and each extends
+/// to the start of the next.
 fn find_range_index<A: Ord>(ranges: &[LocationRange<A>], address: A) -> usize {
     ranges.partition_point(|range| range.start <= address) - 1
 }

@@ -188,13 +188,13 @@ pub(crate) struct MappedPrefix {
 }
 
 impl PrefixMap {
-    /// Builds a map from runs. Each `(start, value)` applies up to the start of the next run.
+    /// Builds a prefix trie that maps every IP address of one family to a value. Each `(start, value)` in
+    /// `runs` applies from the address `start` up to the next start. Addresses are given as their leading 64
+    /// bits, which for IPv4 is `u64::from(address) << 32`.
     ///
-    /// Runs must be sorted, the first must start at 0, and every start must be aligned to `max_prefix_len`
+    /// The starts must be sorted, the first must be 0, and each must be aligned to `max_prefix_len`
     /// (16..=56), which limits the length of the prefixes. That limit is the client subnet length: 24 for
     /// IPv4, 56 for IPv6.
-    ///
-    /// The key of an IPv4 address is `u64::from(address) << 32`.
     pub(crate) fn new(runs: impl IntoIterator<Item = (u64, u32)>, max_prefix_len: u8) -> PrefixMap {
         assert!((16..=56).contains(&max_prefix_len), "unsupported maximum prefix length {max_prefix_len}");
         let mut builder = PrefixMapBuilder::new();
@@ -266,7 +266,7 @@ impl PrefixMap {
         })
     }
 
-    /// Encodes the map for [`decode`](PrefixMap::decode).
+    /// Serializes this prefix trie to `writer` in the binary format that [`decode`](PrefixMap::decode) reads.
     pub(crate) fn encode(&self, writer: &mut BinaryWriter) {
         writer.write_u64(self.prefix_count as u64);
         self.root.iter().for_each(|entry| writer.write_u32(entry.0));
@@ -291,7 +291,7 @@ impl PrefixMap {
         }
     }
 
-    /// Decodes a map. Returns `None` if the input is truncated.
+    /// Deserializes a prefix trie written by `encode`. Returns `None` if the input is truncated.
     pub(crate) fn decode(reader: &mut BinaryReader<'_>) -> Option<PrefixMap> {
         /// Reads `count` items of `N` bytes each and converts them. Returns `None` if the input is truncated.
         fn read_table<const N: usize, T>(
@@ -325,12 +325,12 @@ impl PrefixMap {
         Some(PrefixMap { root, nodes, entries, prefix_count })
     }
 
-    /// Returns the number of prefixes.
+    /// Returns the number of IP prefixes into which this map divides the address space.
     pub fn prefix_count(&self) -> usize {
         self.prefix_count
     }
 
-    /// Returns the map's memory usage.
+    /// Returns the heap memory, in bytes, that this prefix trie occupies.
     pub(crate) fn size_bytes(&self) -> usize {
         size_of_val(&*self.root) + size_of_val(&*self.nodes) + self.entries.size_bytes()
     }

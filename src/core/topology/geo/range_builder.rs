@@ -53,7 +53,8 @@ impl<A: TryFrom<u128>> RangeBuilder<A> {
         }
     }
 
-    /// Marks the remaining addresses as unknown and returns the ranges.
+    /// Gives the unknown location to the addresses after the last assigned range, and returns the sorted
+    /// address ranges with their location IDs.
     pub(super) fn finish(mut self) -> Vec<LocationRange<A>> {
         if let Some(next) = self.next {
             self.append_run(next, self.max_address, 0);

@@ -55,7 +55,8 @@ pub(super) struct GeoRecord<'a> {
 }
 
 impl GeoRecord<'_> {
-    /// Extracts the location. `names` resolves subdivisions that are given by name.
+    /// Extracts the continent, country, subdivision, coordinates and ASN from this .mmdb record. `names`
+    /// resolves subdivisions (states or provinces) that are given by name rather than by code.
     pub(super) fn to_location(&self, names: &SubdivisionNames) -> GeoLocation {
         let country = [self.country.code, self.country_code.value, self.country.value];
         let country = country

@@ -73,7 +73,7 @@ impl SubdivisionNames {
 /// The countries that the table covers.
 pub(super) const COVERED_COUNTRIES: [&str; 7] = ["AU", "BR", "CA", "CN", "IN", "RU", "US"];
 
-/// Iterates over the table rows of the subdivisions of `country`.
+/// Iterates over the subdivisions (states or provinces) of `country` in the built-in table.
 fn country_rows(country: Country) -> impl Iterator<Item = &'static SubdivisionRow> {
     TABLE.iter().filter(move |row| row.code.starts_with(country.code()))
 }

@@ -37,7 +37,8 @@ impl ListAnswer {
         moves.collect()
     }
 
-    /// Iterates over all clusters in the answer.
+    /// Iterates over the clusters whose addresses appear in this simulated DNS answer, starting with the
+    /// chosen one.
     fn clusters(&self) -> impl Iterator<Item = KeyedAssignment> {
         std::iter::once(self.first).chain(self.others.iter().copied())
     }

@@ -177,8 +177,9 @@ impl ServiceMoves {
 }
 
 impl ChangeReport {
-    /// Compares two configurations. `answer_counts` is the number of answers per cluster from a running
-    /// server.
+    /// Compares two configurations and reports which clients move to another cluster, and which records,
+    /// services, clusters and DNSSEC settings change. `answer_counts`, a running server's number of answers
+    /// per cluster, adds the share of queries that move.
     pub fn new(
         before: &DiffSide<'_>,
         after: &DiffSide<'_>,
@@ -222,7 +223,8 @@ impl ChangeReport {
         moved.max_by(|a, b| weight(a).total_cmp(&weight(b)))
     }
 
-    /// Returns whether the change has no visible effect.
+    /// Returns whether the configuration change has no visible effect: it moves no clients, and changes no
+    /// records, services, clusters or DNSSEC settings.
     pub fn is_empty(&self) -> bool {
         let ChangeReport { moves, records, services, clusters, signing, broken, .. } = self;
         moves.is_empty()

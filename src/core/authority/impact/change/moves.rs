@@ -124,7 +124,8 @@ impl DiffSide<'_> {
         self.snapshot.plan.services[route.service.0 as usize].spread_answers
     }
 
-    /// Returns the policy that `map` was compiled from.
+    /// Returns the steering policy in this (old or new) configuration from which the client-to-cluster `map`
+    /// was compiled.
     fn policy(&self, map: &RoutingMap) -> &Policy {
         let mut policies = self.snapshot.plan.policies.iter();
         policies
@@ -250,9 +251,9 @@ impl<'s> DiffAssigner<'s> {
         location(0) == location(1)
     }
 
-    /// Returns the share of `map`'s clients that each cluster serves, by cluster name. `assignments` has the
-    /// cluster for each of the map's preference lists. The shares add up to 1 unless some clients get no
-    /// answer.
+    /// Returns the fraction of the clients in the client-to-cluster `map` that each cluster serves, by
+    /// cluster name. `assignments` has the DNS answer for each of the map's cluster preference orders; only
+    /// its first cluster counts. The fractions add up to 1 unless some clients get no healthy cluster.
     fn cluster_shares(&self, map: &RoutingMap, assignments: &[ListAnswer]) -> BTreeMap<String, f64> {
         let mut shares = BTreeMap::new();
         for (list, assignment) in assignments.iter().map(|answer| &answer.first).enumerate() {
@@ -321,8 +322,10 @@ impl MapSweep<'_> {
         }
     }
 
-    /// Records the clients that change cluster in an address range whose traffic is split between clusters by
-    /// percentage. Compares each old part of the split with the new parts that it overlaps.
+    /// Records which clients in an address `range` change cluster between the `old` and `new`
+    /// client-to-cluster maps, if the range's traffic is split between clusters by percentage. Compares each
+    /// old part of the split with the new parts that it overlaps. `from` and `to` index the range's old and
+    /// new cluster preference lists, and `total` is the client count of the address family.
     fn add_split_range(
         &mut self,
         family: IpFamily,
@@ -516,7 +519,8 @@ fn top_origins(
     origins
 }
 
-/// Sums the client share of each cluster over all services. The clients of each service count as 1.
+/// Returns, by cluster name, the fraction of the clients that each cluster serves under one configuration
+/// (`side`), summed over all services. The clients of each service count as 1 per address family.
 pub(super) fn total_cluster_shares(side: &DiffSide<'_>) -> BTreeMap<String, f64> {
     let plan = &*side.snapshot.plan;
     let (mut assigner, mut totals) = (DiffAssigner::new([side, side]), BTreeMap::new());

@@ -241,7 +241,8 @@ fn select_listed_moves(moves: &[ConfigMove]) -> (Vec<&ConfigMove>, usize) {
     (listed, others)
 }
 
-/// Formats the countries and ASes that a move's clients come from: `ID 62%, MY 20%; AS7713 58%`.
+/// Formats the countries and autonomous systems of the clients that a configuration change moves between two
+/// clusters: `ID 62%, MY 20%; AS7713 58%`.
 fn format_origins(movement: &ConfigMove) -> String {
     let list = |origins: &[OriginShare]| {
         let visible = origins.iter().filter(|origin| origin.part >= ORIGIN_SHARE_MIN);
