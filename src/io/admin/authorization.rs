@@ -129,7 +129,9 @@ impl OperatorAccess {
     }
 }
 
-/// Checks that a request has `role`. Returns the peer, and the name of the token if one was required.
+/// Checks that the sender of an admin API request may act in `role`: control socket users always may, and
+/// HTTP clients must pass the Host, cross-site and token checks. Returns the sender, and the name of the
+/// access token if one was required.
 async fn authorize(
     parts: &mut Parts,
     backend: &SharedBackend,

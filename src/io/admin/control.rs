@@ -146,8 +146,8 @@ pub async fn call_server(path: &Path, method: &str, uri: &str, body: String) -> 
     }
 }
 
-/// Streams events and passes each one to `on_event` as JSON, until the server stops or `on_event` returns
-/// `false`.
+/// Requests the server's event stream at `uri` over the control socket at `path`, and passes each event to
+/// `on_event` as JSON, until the server stops or `on_event` returns `false`.
 ///
 /// # Errors
 /// Fails if the server cannot be reached, it rejects another subscriber, or the connection breaks.
@@ -170,7 +170,8 @@ pub async fn follow_events(path: &Path, uri: &str, mut on_event: impl FnMut(&str
     Ok(())
 }
 
-/// Reads the error message from an error response.
+/// Reads the body of an admin API error response and returns its message: the JSON `detail` field, or else
+/// the whole body.
 async fn read_error_message(response: hyper::Response<Incoming>) -> io::Result<String> {
     let body = read_body_text(response).await?;
     Ok(problem::parse_detail(&body).unwrap_or(body))

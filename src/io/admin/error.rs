@@ -29,32 +29,37 @@ pub enum AdminErrorKind {
 }
 
 impl AdminError {
-    /// Creates an error of kind [`AdminErrorKind::Invalid`].
+    /// Creates an admin API error for a missing or invalid request parameter.
     pub fn invalid(message: impl Into<String>) -> AdminError {
         AdminError { kind: AdminErrorKind::Invalid, message: message.into() }
     }
 
-    /// Creates an error of kind [`AdminErrorKind::NotFound`].
+    /// Creates an admin API error for a request that names something that does not exist, such as a node,
+    /// service or commit.
     pub fn not_found(message: impl Into<String>) -> AdminError {
         AdminError { kind: AdminErrorKind::NotFound, message: message.into() }
     }
 
-    /// Creates an error of kind [`AdminErrorKind::Conflict`].
+    /// Creates an admin API error for a request that the server's current state or configuration does not
+    /// allow.
     pub fn conflict(message: impl Into<String>) -> AdminError {
         AdminError { kind: AdminErrorKind::Conflict, message: message.into() }
     }
 
-    /// Creates an error of kind [`AdminErrorKind::Unavailable`].
+    /// Creates an admin API error for a temporary condition: the server is starting or shutting down, or a
+    /// peer did not respond. A retry may succeed.
     pub fn unavailable(message: impl Into<String>) -> AdminError {
         AdminError { kind: AdminErrorKind::Unavailable, message: message.into() }
     }
 
-    /// Creates an error of kind [`AdminErrorKind::Storage`].
+    /// Creates an admin API error for a failure to read or write the server's disk. The requested change may
+    /// be active without being persisted.
     pub fn storage(message: impl Into<String>) -> AdminError {
         AdminError { kind: AdminErrorKind::Storage, message: message.into() }
     }
 
-    /// Creates an error of kind [`AdminErrorKind::Internal`].
+    /// Creates an admin API error for a server failure that has no more specific kind, such as a thread that
+    /// cannot be started.
     pub fn internal(message: impl Into<String>) -> AdminError {
         AdminError { kind: AdminErrorKind::Internal, message: message.into() }
     }

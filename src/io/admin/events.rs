@@ -138,7 +138,8 @@ struct EventLogHead {
 }
 
 impl EventLog {
-    /// Appends an event that happened at Unix time `now`, and wakes waiting readers.
+    /// Appends a server event, such as a reload or a health change, that happened at Unix time `now`, and
+    /// wakes waiting readers. `details` holds additional fields for the event's JSON.
     pub fn publish(&self, now: Duration, kind: EventKind, message: &str, details: Value) {
         if let Some(EventTap(tap)) = self.tap.get() {
             tap(kind, message, &details);
@@ -161,8 +162,9 @@ impl EventLog {
         self.head.send_modify(|head| head.id = id);
     }
 
-    /// Registers a callback for all future events. It must not block. Unlike a reader, it never misses an
-    /// event. Only the first registration takes effect.
+    /// Registers a callback that receives the kind, message and details of every future server event. It must
+    /// not block. Unlike a reader of the log's bounded buffer, it never misses an event. Only the first
+    /// registration takes effect.
     pub fn set_tap(&self, tap: impl Fn(EventKind, &str, &Value) + Send + Sync + 'static) {
         let _ = self.tap.set(EventTap(Box::new(tap)));
     }
@@ -173,8 +175,8 @@ impl EventLog {
         ring.events.iter().skip(ring.events.len().saturating_sub(count)).cloned().collect()
     }
 
-    /// Returns up to `count` events after `id`, oldest first. If some were evicted, the first event is a
-    /// `lost` event.
+    /// Returns up to `count` events after the one with ID `id`, oldest first. If some of them are no longer
+    /// in the buffer, the result starts with a placeholder event of kind `lost`.
     pub(crate) fn events_after(&self, id: u64, count: usize) -> Vec<Arc<ServerEvent>> {
         let ring = self.lock_ring();
         let newest_id = ring.events.back().map_or(ring.last_evicted_id, |event| event.id);
@@ -212,7 +214,8 @@ impl EventLog {
     }
 }
 
-/// Returns the lowest ID for an event at `unix_time`: that time in milliseconds.
+/// Returns the lowest ID that the event log can assign to an event at `unix_time`. IDs are derived from the
+/// clock, so this is that time in milliseconds.
 fn id_from_time(unix_time: Duration) -> u64 {
     u64::try_from(unix_time.as_millis()).unwrap_or(u64::MAX / 2)
 }

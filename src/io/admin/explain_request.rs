@@ -93,7 +93,8 @@ impl ExplainRequest {
         Ok(AnswerExplanation { location_error: location.err().unwrap_or_default(), ..explanation })
     }
 
-    /// Formats an explanation as JSON or text, as requested.
+    /// Formats the explanation of why a client gets its DNS answer: as JSON if this request asks for it, and
+    /// otherwise as text.
     pub fn format_explanation(&self, explanation: &AnswerExplanation) -> String {
         if self.json {
             serde_json::to_string_pretty(explanation).unwrap_or_default() + "\n"

@@ -25,7 +25,7 @@ impl ApiError {
         ApiError { status, detail: detail.into(), header: None }
     }
 
-    /// Sets the additional response header.
+    /// Sets the one extra HTTP header that is sent with this error response, replacing any set earlier.
     pub(crate) fn with_header(self, name: header::HeaderName, value: &'static str) -> ApiError {
         ApiError { header: Some((name, value)), ..self }
     }

@@ -139,7 +139,8 @@ impl TokenAuthenticator {
 }
 
 impl AuthFailureLimiter {
-    /// Returns whether a client has used up its attempts.
+    /// Returns whether `client_ip` has sent so many invalid admin API tokens recently that it has used up its
+    /// attempts.
     fn is_rate_limited(&self, client_ip: IpAddr, now: Instant) -> bool {
         let replenished_at = self.replenished_at.get(&self.client_key(client_ip));
         replenished_at.is_some_and(|replenished_at| {

@@ -72,7 +72,8 @@ pub struct DnstapSender {
 }
 
 impl DnstapSender {
-    /// Creates a sender that identifies the server by `name` and `version`.
+    /// Creates a sender that encodes DNS queries and responses as dnstap messages and appends them to
+    /// `queue`. `name` and `version` identify this server in the messages.
     pub fn new(
         name: &str,
         version: &'static str,
@@ -83,13 +84,13 @@ impl DnstapSender {
         DnstapSender { identity, version: Bytes::from_static(version.as_bytes()), queue, counters }
     }
 
-    /// Returns the queue that this sender writes to.
+    /// Returns the queue in which this sender's encoded dnstap frames wait to be written to the collector.
     pub fn queue(&self) -> &FrameQueue {
         &self.queue
     }
 
-    /// Queues a query, and its response if there was one. `to_unix_time` converts instants to wall-clock
-    /// time.
+    /// Queues dnstap messages for a DNS query and for its response, if there was one. `to_unix_time` converts
+    /// instants to wall-clock time.
     pub fn send_exchange(&self, exchange: &TappedExchange<'_>, to_unix_time: impl Fn(Instant) -> Duration) {
         let endpoints = &exchange.endpoints;
         let (query_time, response_time) =

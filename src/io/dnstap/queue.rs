@@ -59,7 +59,7 @@ impl FrameQueue {
         }
     }
 
-    /// Closes the queue. The stream ends after the queued frames are written.
+    /// Closes the dnstap frame queue. The stream to the collector ends after the queued frames are written.
     pub fn close(&self) {
         self.lock_pending().is_last = true;
         self.wakeup.notify_one();

@@ -89,8 +89,9 @@ pub enum FleetCommand {
 }
 
 impl FleetCommand {
-    /// Returns the key that names what the command applies to, such as `override fra` or `commit`. Of several
-    /// commands with the same subject, only the newest is in effect.
+    /// Returns the key that names what this operator command applies to, such as `override fra` (an override
+    /// of the cluster `fra`) or `commit` (the pinned Git commit). Of several commands with the same key, only
+    /// the newest is in effect.
     pub fn subject(&self) -> String {
         match self {
             FleetCommand::Override { target, .. } => format!("override {target}"),
@@ -119,7 +120,8 @@ impl FleetCommand {
         }
     }
 
-    /// Returns when the command expires, in Unix milliseconds, or `None` if only another command can end it.
+    /// Returns when this operator command, such as an override, expires, in Unix milliseconds, or `None` if
+    /// only another command can end it.
     pub(super) fn expires_at_ms(&self) -> Option<u64> {
         match self {
             FleetCommand::Override { until_ms, .. }
@@ -162,11 +164,11 @@ pub struct CommandEnvelope {
 const MAX_NORMAL_SKEW_MS: u64 = 10 * 60_000;
 
 impl CommandEnvelope {
-    /// Returns how long ago the command was issued. `now_ms` is the local Unix time, and the author's clock
-    /// is currently `clock_offset_ms` ahead of it.
+    /// Returns how long ago this operator command was issued. `now_ms` is the local Unix time, and the clock
+    /// of the nameserver that issued the command is currently `clock_offset_ms` ahead of it.
     ///
-    /// An author's clock that is hours off now may have been correct when the command was issued, and vice
-    /// versa, so this returns the smallest possible age.
+    /// A clock that is hours off now may have been correct when the command was issued, and vice versa, so
+    /// this returns the smallest possible age.
     pub fn age(&self, now_ms: u64, clock_offset_ms: i64) -> Duration {
         let by_author_clock = now_ms.saturating_add_signed(clock_offset_ms).checked_sub(self.at_ms);
         let by_local_clock =
@@ -370,6 +372,8 @@ pub(super) mod tests {
         assert_eq!((parsed.subject, parsed.command), (envelope.subject, FleetCommand::Unknown));
     }
 
+    /// Checks that the time left on an operator's override stays correct if the issuing server's clock is
+    /// temporarily hours ahead.
     #[test]
     fn override_keeps_its_duration_when_a_clock_is_briefly_hours_ahead() {
         let (hour, minute) = (3_600_000, 60_000);

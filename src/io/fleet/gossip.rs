@@ -123,8 +123,9 @@ enum EngineRequest {
 pub struct GossipHandle(mpsc::UnboundedSender<EngineRequest>);
 
 impl GossipHandle {
-    /// Starts gossiping as server `name`, and sends other servers' values to `sinks`. `generation` must be
-    /// higher than in any previous run.
+    /// Starts exchanging key-value state with the other nameservers through gossip, as the server `name`, and
+    /// sends their values to the channels in `sinks`. `generation` identifies this run of the server and must
+    /// be higher than in any previous run.
     pub fn start(
         name: Arc<str>,
         generation: u64,
@@ -156,8 +157,9 @@ fn synthetic_address(name: &str) -> SocketAddr {
     SocketAddr::new(Ipv6Addr::new(0xfd00, 0, 0, 0, a, b, c, d).into(), 1)
 }
 
-/// Runs the chitchat engine until all handles are dropped. Restarts it with a new generation if it fails or
-/// its state grows too large.
+/// Runs the gossip engine (the chitchat library), which exchanges state with the other nameservers, until all
+/// handles are dropped. Restarts it if it fails or its state grows too large, each time with a higher
+/// `generation`, the number that identifies one run of the engine.
 async fn supervise_engine(
     name: Arc<str>,
     mut generation: u64,

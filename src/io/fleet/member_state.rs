@@ -74,9 +74,9 @@ pub struct MemberState {
     pub evictions: Arc<EvictionClaims>,
 }
 
-/// Encodes, as one JSON gossip value per cluster, this server's manual failback states: whether each pool (a
-/// cluster's addresses for one health check and IP family) has failed and waits for an operator to send its
-/// clients back.
+/// Encodes this server's manual failback states for the other nameservers, as one JSON gossip value per
+/// cluster name. Each state says whether the cluster has failed for one health check and IP family, and now
+/// waits for an operator to send its clients back.
 pub fn encode_failback_values(states: &FailbackRecords) -> BTreeMap<Arc<str>, String> {
     let mut values: BTreeMap<Arc<str>, Vec<Value>> = BTreeMap::new();
     for (PoolName { cluster, check, family }, FailbackRecord { round, has_failed, is_unsynced: is_new }) in

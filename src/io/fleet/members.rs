@@ -229,8 +229,8 @@ impl MemberTable {
         self.0.entry(Arc::clone(name)).or_default().certificate = certificate;
     }
 
-    /// Marks a server as removed and discards its state. Others may relay its values for a while, but they
-    /// have no effect without a valid certificate.
+    /// Marks the nameserver `name` as removed from the fleet and discards its state. Other servers may relay
+    /// its gossip values for a while, but they have no effect without a valid certificate.
     pub fn mark_removed(&mut self, name: &Arc<str>) {
         self.0.insert(Arc::clone(name), FleetMember { is_removed: true, ..FleetMember::default() });
     }

@@ -113,8 +113,9 @@ impl std::fmt::Debug for FleetMesh {
 }
 
 impl FleetMesh {
-    /// Creates a mesh without links, and the channel of incoming messages. `port` is this server's listening
-    /// port, if any. `on_connect` is called with a server's name whenever a link to it is established.
+    /// Creates the manager of this server's TLS connections to the other nameservers, with no connections
+    /// yet, and the channel of incoming messages. `port` is this server's listening port, if any.
+    /// `on_connect` is called with a server's name whenever a connection to it is established.
     ///
     /// # Errors
     /// Returns a message if the credentials are corrupt.
@@ -416,7 +417,9 @@ impl FleetMesh {
         }
     }
 
-    /// Registers `link` as the connection to `peer`. Returns `false` if an existing link takes precedence.
+    /// Registers `link` as the connection to the nameserver `peer`, replacing any existing one. If both
+    /// servers dial at once, the connection dialed by the server with the lower name wins; returns `false` if
+    /// `link` loses for that reason.
     fn register_link(&self, peer: &Arc<str>, link: PeerLink) -> bool {
         let mut links = lock_ignore_poison(&self.links);
         let is_accepted = links.get(peer).is_none_or(|last| link.is_preferred || !last.is_preferred);
@@ -426,7 +429,8 @@ impl FleetMesh {
         is_accepted
     }
 
-    /// Logs why a connection was closed, at most once per address per [`LOG_INTERVAL`].
+    /// Logs why a fleet connection from the address `from` was closed, at most once per address per
+    /// [`LOG_INTERVAL`].
     fn log_rejection(&self, from: IpAddr, reason: &str) {
         let mut last_logged = lock_ignore_poison(&self.last_logged);
         let now = Instant::now();

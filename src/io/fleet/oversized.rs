@@ -34,11 +34,13 @@ struct LastReply {
 }
 
 impl OversizedSkipper {
-    /// Inspects a gossip message from server `from` for signs that a value too long to transmit blocks its
-    /// later values, and if so marks the next version of its values as received. Returns whether it did, in
-    /// which case an immediate new gossip round is worthwhile.
+    /// Detects that gossip from the nameserver `from` is stuck on a value too long to transmit, because
+    /// repeated replies such as `message` bring no progress. If so, marks that value's version as received,
+    /// so that later values can arrive. Returns whether it did, in which case an immediate new gossip round
+    /// is worthwhile.
     ///
-    /// Call it before the engine processes this message, and after it has processed all earlier ones.
+    /// Call it before the gossip `engine` processes this message, and after it has processed all earlier
+    /// ones.
     pub(super) fn skip_if_blocked(
         &mut self,
         from: &Arc<str>,

@@ -49,7 +49,8 @@ pub struct RpcDispatcher {
 }
 
 impl RpcDispatcher {
-    /// Returns a channel of requests from other servers. Only the first caller receives any.
+    /// Returns a channel that receives the RPC requests that other nameservers send to this one. Only the
+    /// channel of the first call receives any.
     pub fn subscribe_requests(&self) -> mpsc::Receiver<RpcRequest> {
         let (incoming, requests) = mpsc::channel(MAX_QUEUED_REQUESTS);
         let _ = self.incoming.set(incoming);

@@ -135,7 +135,8 @@ impl GitCommand {
         self
     }
 
-    /// Makes git use a separate index file.
+    /// Makes git use the file at `path` as its index (staging area) instead of the repository's own, by
+    /// setting `GIT_INDEX_FILE`.
     pub(crate) fn with_index_file(mut self, path: &Path) -> GitCommand {
         self.0.env("GIT_INDEX_FILE", path);
         self

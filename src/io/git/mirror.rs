@@ -39,8 +39,8 @@ pub struct GitMirror {
 }
 
 impl GitMirror {
-    /// Creates a handle to the mirror that `settings` describe. If `user` is given, git runs as that user,
-    /// who then owns the directories.
+    /// Creates a handle to the local mirror of the configuration's Git repository, as described by
+    /// `settings`. If `user` is given, git runs as that user, who then owns the directories.
     pub fn new(settings: GitConfig, user: Option<GitUser>) -> GitMirror {
         // Git runs in the mirror's directory, where relative paths would resolve differently.
         let absolute = |path: &Path| std::path::absolute(path).unwrap_or_else(|_| path.to_owned());

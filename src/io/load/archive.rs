@@ -15,8 +15,8 @@ const MAX_UNPACKED_BYTES: u64 = 1 << 30;
 /// How many names are listed in the error about an archive with several databases.
 const MAX_LISTED_NAMES: usize = 5;
 
-/// Extracts the database from `bytes`, the contents of the file `name`. Returns `bytes` unchanged if they are
-/// not an archive.
+/// Unpacks the .mmdb GeoIP database from `bytes`, the contents of the gzip or tar file `name`. Returns
+/// `bytes` unchanged if they are not an archive.
 pub(super) fn extract_database(name: &str, bytes: Vec<u8>) -> Result<Vec<u8>, DatabaseError> {
     let invalid = |cause: String| DatabaseError::Corrupt { name: name.into(), cause };
     let corrupt_archive = |error: io::Error| {

@@ -7,7 +7,8 @@ use std::path::Path;
 
 use steerdns_config::read::FileSystem;
 
-/// Returns the local file system.
+/// Returns the functions through which the configuration loader reads files and lists directories on the
+/// local disk.
 pub fn local_file_system() -> FileSystem<'static> {
     FileSystem { read_file: &read_file, list_dir: &list_directory }
 }
@@ -49,7 +50,8 @@ pub(super) fn read_with_limit(max_bytes: u64, file: File) -> io::Result<Vec<u8>>
     if bytes.len() as u64 > max_bytes { Err(too_large()) } else { Ok(bytes) }
 }
 
-/// Returns whether a file ends like a GeoIP database. Rewinds the file.
+/// Returns whether `file`, which is `len` bytes long, looks like a GeoIP database: the .mmdb metadata marker
+/// appears near its end. Rewinds the file.
 fn is_mmdb_file(file: &mut File, len: u64) -> io::Result<bool> {
     let mut tail = Vec::new();
     file.seek(SeekFrom::Start(len.saturating_sub(MMDB_MARKER_WINDOW_BYTES)))?;
@@ -58,7 +60,7 @@ fn is_mmdb_file(file: &mut File, len: u64) -> io::Result<bool> {
     Ok(has_mmdb_marker(&tail))
 }
 
-/// Returns whether `bytes` end like a GeoIP database.
+/// Returns whether `bytes` look like a GeoIP database: the .mmdb metadata marker appears near their end.
 pub(super) fn has_mmdb_marker(bytes: &[u8]) -> bool {
     let tail = &bytes[bytes.len().saturating_sub(MMDB_MARKER_WINDOW_BYTES as usize)..];
     tail.windows(MMDB_MARKER.len()).any(|window| window == MMDB_MARKER)

@@ -32,9 +32,9 @@ impl FileEmptiness {
         (result, FileEmptiness(had_content.into_inner()))
     }
 
-    /// Makes the recorded paths inside the git checkout `working_copy` relative to it, so that they compare
-    /// across commits. Forgets the files written by other programs that `diagnostics` report as unusable,
-    /// because servers cache their last good contents.
+    /// Prepares this record of which configuration files are empty for comparison across commits, by making
+    /// the paths inside the git checkout `working_copy` relative to it. Also drops the files written by other
+    /// programs that `diagnostics` report as unusable, because servers cache their last good contents.
     pub(super) fn normalize_paths(
         mut self,
         working_copy: Option<&Path>,

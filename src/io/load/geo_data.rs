@@ -77,7 +77,8 @@ pub struct FileChecksum {
 }
 
 impl GeoData {
-    /// Creates the geolocation data for `geoip`, without reading any file yet.
+    /// Creates an empty set of geolocation sources that records only which built-in GeoIP table `geoip`
+    /// selects. The GeoIP databases and geofeeds are read later.
     pub(super) fn new(geoip: &GeoipConfig) -> GeoData {
         GeoData { builtin: geoip.active_builtin_table(), ..GeoData::default() }
     }
@@ -141,7 +142,8 @@ impl GeoData {
         records
     }
 
-    /// Reads the geofeeds. Reuses those in `cached` whose files are unchanged.
+    /// Reads and parses the geofeed files (RFC 8805) that `geoip` lists into `self`, and adds their errors
+    /// and warnings to `diagnostics`. Reuses those in `cached` whose files are unchanged.
     pub(super) fn read_geofeeds(
         &mut self,
         geoip: &GeoipConfig,
@@ -273,8 +275,8 @@ impl ActiveGeoSources {
         files.map(|file| file.checksum).chain(regions.map(BuiltinTable::fingerprint))
     }
 
-    /// Reads and decompresses each database file, and parses it with `parse`. Fails if a file has changed
-    /// since it was loaded.
+    /// Reads and decompresses each GeoIP database file of the active configuration, and passes its path and
+    /// bytes to `parse`. Fails if a file has changed since the configuration was loaded.
     fn read_databases(
         &self,
         parse: impl Fn(&str, Vec<u8>) -> Result<GeoDatabase, DatabaseError>,

@@ -76,8 +76,9 @@ fn address_countries(cluster: &Cluster, locations: &LocationTable) -> BTreeSet<C
     public.filter_map(|ip| locations.lookup(ip).country).collect()
 }
 
-/// Returns whether configuration validation has already reported a cluster's `location`: because it is [0,
-/// 0], or with a diagnostic at the same `span`.
+/// Returns whether configuration validation has already complained about a cluster's coordinates `location`,
+/// so that a second diagnostic would be redundant. That is the case if they are [0, 0], or if one of
+/// `diagnostics` points at `span`, where they are configured.
 fn is_already_reported(location: GeoPoint, span: &SourceSpan, diagnostics: &[Diagnostic]) -> bool {
     let is_same_span =
         |other: &SourceSpan| other.range == span.range && other.source.path == span.source.path;

@@ -20,8 +20,9 @@ use steerdns_core::topology::geo::countries::subdivision_point;
 /// more `answers`.
 const MAX_WEIGHT_SUGGESTIONS: usize = 20;
 
-/// Warns about configuration that has no effect: policy rules that match no client, nodes that appear in no
-/// DNS answer, and services that configured overrides leave without nodes.
+/// Warns about settings in the compiled configuration `plan` that have no effect: steering policy rules that
+/// match no client, nodes that appear in no DNS answer, and services whose nodes are all forced down by
+/// configured overrides.
 pub(super) fn lint_ineffective_settings(
     plan: &Arc<Plan>,
     spans: &DefinitionSpans,
@@ -102,7 +103,8 @@ fn has_only_unknown_subdivisions(client_match: &ClientMatch) -> bool {
         && client_match.subdivisions.iter().all(|code| subdivision_point(*code).is_none())
 }
 
-/// Returns whether the rule at index `rule` matches all clients.
+/// Returns whether the steering policy's rule at index `rule` has no conditions on the client, and so matches
+/// all clients.
 fn is_catch_all_rule(policy: &Policy, rule: u32) -> bool {
     policy.rules[rule as usize].clients == ClientMatch::default()
 }

@@ -144,9 +144,9 @@ impl MapCache {
         lock_ignore_poison(&self.state).geofeeds.clone()
     }
 
-    /// Returns, for each cluster of the configuration being served, the order in which clients prefer its
-    /// nodes, by hash slot of the client address. A reload reuses these orders for clusters whose nodes are
-    /// unchanged.
+    /// Returns the cached preference orders of each cluster's nodes in the configuration being served. Client
+    /// addresses are hashed into equal groups, and each group has its own order, which decides the nodes in
+    /// its DNS answers. A reload reuses these orders for clusters whose nodes are unchanged.
     pub(super) fn node_orders(&self) -> AssignmentCache {
         lock_ignore_poison(&self.state).orders.clone()
     }
@@ -294,7 +294,8 @@ pub enum MapCacheError {
 }
 
 impl MapCacheUpdate {
-    /// Returns the lock to hold while writing the results of a configuration load to the state directory.
+    /// Returns the lock that keeps concurrent configuration loads from writing their results, such as cache
+    /// files, to the state directory at the same time.
     pub fn write_lock(&self) -> Arc<Mutex<()>> {
         Arc::clone(&self.cache.write_lock)
     }
@@ -358,8 +359,9 @@ impl MapCacheUpdate {
         Ok(())
     }
 
-    /// Writes the address-to-location table to the disk cache if it is missing there and fits within the size
-    /// limit, of which compiled policies already use `map_bytes`. Returns whether it is on disk and fits.
+    /// Writes the table from IP addresses to locations to the disk cache, if it is missing there and fits
+    /// within the cache's size limit. `map_bytes` is the space that the cached client-to-cluster maps already
+    /// use. Returns whether the table is on disk and fits.
     fn persist_locations(&self, map_bytes: u64) -> io::Result<bool> {
         let path = cache_file_path(&self.state_dir, self.geo_fingerprint.into(), LOCATIONS_EXTENSION);
         if let Ok(metadata) = fs::metadata(&path) {
@@ -393,13 +395,14 @@ fn read_checksummed<T>(path: &Path, magic: [u8; 8], unpack: impl FnOnce(&[u8]) -
     decoded
 }
 
-/// Writes a cache file: magic, CRC-32, payload.
+/// Atomically writes a cache file that consists of the format identifier `magic`, the CRC-32 of the payload
+/// `packed`, and that payload.
 fn write_checksummed(path: &Path, magic: [u8; 8], packed: &[u8]) -> io::Result<()> {
     replace_without_sync(path, &[&magic, &crc32fast::hash(packed).to_le_bytes(), packed])
 }
 
-/// Replaces a file with the concatenation of `parts`, atomically for readers. Does not sync, because lost or
-/// corrupt files are simply rebuilt.
+/// Replaces a cache file with the concatenation of `parts`, atomically for readers. Does not sync it to disk,
+/// because lost or corrupt cache files are simply rebuilt.
 fn replace_without_sync(path: &Path, parts: &[&[u8]]) -> io::Result<()> {
     let temp_path = path.with_extension("new");
     let mut file = File::create(&temp_path)?;

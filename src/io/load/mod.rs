@@ -326,7 +326,8 @@ impl<'a> ConfigLoader<'a> {
         })
     }
 
-    /// Loads the configuration and records which files were read.
+    /// Reads and compiles the configuration. Returns the outcome together with a record of the files and
+    /// directories that were read, so that later changes to them can be detected.
     pub fn load_tracked(self) -> TrackedLoad {
         let (result, mut stamps) = self.track_reads(|loader| loader.load());
         // Include the databases that did not need to be read.

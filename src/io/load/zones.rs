@@ -96,8 +96,9 @@ impl<'l> SynthesizedNames<'l> {
         }
     }
 
-    /// Returns whether the server may answer for `name` without a zone file record: it is a service or
-    /// generated name, or is below the parent of such a wildcard or the apex of a dynamic zone.
+    /// Returns whether the server may answer for `name` even though no zone file has a record for it. That
+    /// holds for the name of a steered service, for a generated name such as an ACME challenge, for names
+    /// that a wildcard of either kind may match, and for names below the apex of a dynamically updated zone.
     fn covers_name(&self, name: &Name) -> bool {
         let mut ancestors = std::iter::successors(name.parent(), Name::parent);
         self.owners.contains(name) || ancestors.any(|ancestor| self.subtree_roots.contains(&ancestor))

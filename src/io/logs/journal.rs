@@ -52,6 +52,7 @@ impl Write for JournalSocket {
         self.socket.send_to(message, &self.path)
     }
 
+    /// Does nothing, because each write is sent to journald immediately.
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
     }
@@ -136,6 +137,7 @@ impl Visit for JournalEntry {
 }
 
 impl fmt::Debug for JournalLayer {
+    /// Writes only `Journal`, without any fields.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Journal")
     }

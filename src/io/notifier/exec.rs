@@ -79,7 +79,8 @@ pub(super) async fn deliver_via_program(
     }
 }
 
-/// Runs the program and returns its exit status, or `None` on timeout. Kills its whole process group
+/// Runs the program that is configured to deliver alerts, with `input` on stdin, and collects its stdout and
+/// stderr in `captured`. Returns its exit status, or `None` on timeout. Kills its whole process group
 /// afterward, or when the future is dropped.
 async fn run_program(
     config: &ExecReceiverConfig,

@@ -68,7 +68,8 @@ pub(super) async fn post(
     )
 }
 
-/// Builds the POST request with the endpoint's headers. The content type defaults to JSON.
+/// Builds the HTTP POST request that sends `body` to `path` on a webhook `endpoint`, with the endpoint's
+/// configured headers. The content type defaults to JSON.
 fn build_request(
     endpoint: &WebhookEndpoint,
     path: &SecretString,
@@ -162,7 +163,8 @@ async fn send_request(
     }
 }
 
-/// Reads the first [`MAX_RESPONSE_BYTES`] bytes of a body into `buf`.
+/// Appends a webhook's HTTP response body to `buf`, until the body ends or fails or `buf` holds
+/// [`MAX_RESPONSE_BYTES`] bytes.
 async fn read_body(mut body: Incoming, buf: &mut Vec<u8>) {
     while buf.len() < MAX_RESPONSE_BYTES {
         let Some(Ok(frame)) = body.frame().await else { break };

@@ -71,6 +71,8 @@ pub enum DeliveryError {
 }
 
 impl fmt::Display for DeliveryError {
+    /// Writes why an alert notification was not delivered, and the retry delay if the receiving service
+    /// requested one.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             DeliveryError::RetryAfter(reason, delay) => {
@@ -107,8 +109,9 @@ pub struct NotifyDestination {
 }
 
 impl NotifyDestination {
-    /// Splits a configured alert receiver into the destinations to which notifications are delivered. Email
-    /// has one per recipient, because recipients fail independently; all other receivers have one.
+    /// Splits a configured alert receiver (a webhook, chat bot, program, Alertmanager or email list) into the
+    /// destinations to which notifications are delivered. Email has one per recipient, because recipients
+    /// fail independently; all other receivers have one.
     pub fn for_receiver(receiver: &Arc<AlertReceiver>, server_name: &Arc<str>) -> Vec<NotifyDestination> {
         let recipients = match &receiver.delivery {
             DeliveryMethod::Email(mail) => mail.to.iter().map(|to| Some(to.as_str().into())).collect(),
@@ -156,7 +159,8 @@ impl DeliveryQueue {
         dropped
     }
 
-    /// Returns all queued notifications.
+    /// Returns the alert notifications that are still waiting to be delivered, without removing them from the
+    /// queue.
     pub fn pending_notifications(&self) -> Vec<Arc<Notification>> {
         self.lock_queue().pending().cloned().collect()
     }
@@ -236,9 +240,10 @@ pub async fn run_delivery_loop(
 struct AmbiguousRejections(Option<(Arc<Notification>, usize)>);
 
 impl AmbiguousRejections {
-    /// Gives up on a notification that the receiver keeps rejecting without a clear cause. Makes such an
-    /// `error` permanent once it has outlasted all [`RETRY_DELAYS`] (about two minutes) and `rejected` blocks
-    /// another queued notification, which the receiver may accept. Returns other errors unchanged.
+    /// Decides whether to give up on the alert notification `rejected`, which the receiving service keeps
+    /// rejecting without a clear cause. Makes such an `error` permanent once it has outlasted all
+    /// [`RETRY_DELAYS`] (about two minutes) and another notification, which the service may accept, is
+    /// waiting in `queue`. Otherwise returns `error` unchanged.
     fn escalate(
         &mut self,
         error: DeliveryError,
@@ -288,7 +293,8 @@ impl RetryBackoff {
         }
     }
 
-    /// Resets the failure count, and logs the recovery if earlier attempts failed.
+    /// Records that an alert notification was delivered: resets the count of failed attempts, and logs the
+    /// recovery if there were any.
     fn record_success(&mut self) {
         let name = &self.name;
         if std::mem::take(&mut self.failure_count) > 0 {
@@ -408,7 +414,8 @@ fn render_template(destination: &NotifyDestination, notification: &Notification)
     })
 }
 
-/// Runs `attempt`, and fails with a transient error if it takes longer than `limit`.
+/// Runs `attempt`, a step in delivering an alert notification, and fails with a transient (retryable) error
+/// if it takes longer than `limit`.
 async fn with_timeout<T>(
     limit: Duration,
     attempt: impl Future<Output = Result<T, DeliveryError>>,

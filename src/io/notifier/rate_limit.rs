@@ -17,8 +17,8 @@ pub(super) struct DeliveryRateLimiter {
 }
 
 impl DeliveryRateLimiter {
-    /// Creates the limiter that keeps alert notifications within the documented rate limit of `method`. Only
-    /// chat bots have one; other methods never wait.
+    /// Creates the limiter that keeps alert notifications within the rate limit that the receiving service
+    /// documents. Only chat bots have one; with any other delivery `method`, notifications never wait.
     pub(super) fn for_method(method: &DeliveryMethod) -> DeliveryRateLimiter {
         let (burst, interval_ms) = match method {
             // 5 per second and 100 per minute.
@@ -30,7 +30,8 @@ impl DeliveryRateLimiter {
         DeliveryRateLimiter { burst, interval: Duration::from_millis(interval_ms), full_at: Instant::now() }
     }
 
-    /// Waits until the next request is allowed.
+    /// Waits until the receiving service's rate limit allows another alert notification, and counts that
+    /// notification against the limit.
     pub(super) async fn acquire(&mut self) {
         let now = Instant::now();
         let wait = (self.full_at - now).saturating_sub(self.interval * (self.burst - 1));

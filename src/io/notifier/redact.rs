@@ -14,8 +14,8 @@ const LONG_SECRET_BYTES: usize = 8;
 pub(super) struct SecretRedactor(Vec<String>);
 
 impl SecretRedactor {
-    /// Collects the secrets of a request to `path`: the token, and anything in the path or headers that looks
-    /// like one, since operators may put it there.
+    /// Creates a redactor that masks the secrets of a webhook request to `path`: the endpoint's token, and
+    /// anything in the path or headers that looks like one, since operators may put it there.
     pub(super) fn for_request(endpoint: &WebhookEndpoint, path: &SecretString) -> SecretRedactor {
         let headers =
             endpoint.headers.iter().filter(|(name, _)| name != "content-type").map(|(_, value)| value);
@@ -38,7 +38,8 @@ impl SecretRedactor {
         )
     }
 
-    /// Creates a redactor that matches the longest of `secrets` first.
+    /// Creates a redactor that masks each of `secrets` in text. It matches the longest first, because one
+    /// secret may contain another.
     fn new(mut secrets: Vec<String>) -> SecretRedactor {
         // Longest first, because one secret may contain another.
         secrets.sort_by_key(|secret| Reverse(secret.len()));

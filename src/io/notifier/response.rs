@@ -156,7 +156,8 @@ fn classify_error_code(json: &Value) -> Option<RejectionCause> {
     }
 }
 
-/// Returns the retry delay that Discord and Telegram put in the body, in seconds.
+/// Returns the retry delay that Discord and Telegram put in the `retry_after` field (in seconds) of a JSON
+/// response body, capped at a maximum. Returns `None` if there is no valid one.
 fn parse_body_retry_after(json: &Value) -> Option<Duration> {
     capped_retry_delay(json["retry_after"].as_f64().or_else(|| json["parameters"]["retry_after"].as_f64())?)
 }

@@ -68,7 +68,8 @@ impl ProbeDeadline {
         self.is_connected.store(true, Relaxed);
     }
 
-    /// Returns the timeout that applies now, which depends on whether the probe has connected.
+    /// Returns the probe's time limit that applies now: the initial timeout, or the longer one once the probe
+    /// has connected.
     fn current_timeout(&self) -> Duration {
         if self.is_connected.load(Relaxed) { self.connected_timeout } else { self.timeout }
     }

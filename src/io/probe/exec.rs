@@ -117,8 +117,10 @@ fn join_with_stderr(summary: &str, stderr: &str) -> String {
     }
 }
 
-/// Maps an exit status to a probe result (Monitoring Plugins Development Guidelines, "Plugin Return Codes").
-/// `message` is the command's output; `unknown_fails` makes UNKNOWN a target failure.
+/// Maps the exit status of an `exec` health check's command to a probe result (Monitoring Plugins Development
+/// Guidelines, "Plugin Return Codes"): OK and WARNING pass, CRITICAL fails the probed node, and anything else
+/// is an error of this server. `message` is the command's output; `unknown_fails` makes UNKNOWN fail the node
+/// too.
 fn evaluate_exit_status(status: ExitStatus, message: &str, unknown_fails: bool) -> Result<(), ProbeError> {
     let reason = |fallback: String| if message.is_empty() { fallback } else { message.to_owned() };
     match (status.code(), status.signal()) {

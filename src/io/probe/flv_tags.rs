@@ -44,7 +44,7 @@ impl FlvTagCounter {
         self.media_count
     }
 
-    /// Returns whether any bytes have arrived, and whether the file header is complete.
+    /// Returns whether any bytes of the FLV stream have arrived, and whether its file header is complete.
     pub(super) fn header_progress(&self) -> (bool, bool) {
         (self.bytes_received > 0, !matches!(self.state, FlvParseState::FileHeader))
     }

@@ -92,7 +92,8 @@ pub(super) async fn probe_grpc(
     }
 }
 
-/// Describes the checked service for messages. Returns "the server" if the check names none.
+/// Returns the name of the service that a gRPC health check queries, as a phrase for error messages. Returns
+/// "the server" if the check names none.
 fn describe_service(check: &GrpcCheck) -> String {
     match &*check.service {
         "" => "the server".into(),

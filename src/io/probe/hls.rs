@@ -70,7 +70,8 @@ struct FetchedPlaylist {
     age: Duration,
 }
 
-/// Fetches a playlist like a player does, following redirects on the same host.
+/// Fetches the HLS playlist at `path` from the probed server `origin` like a player does, following redirects
+/// on the same host. With TLS, adds the certificate's expiry to `details`.
 async fn fetch_playlist(
     probe: &ProbeContext<'_>,
     check: &HlsCheck,
@@ -111,8 +112,8 @@ async fn fetch_playlist(
     ))
 }
 
-/// Returns the time from `Last-Modified` to `Date`, both from the server's own clock (RFC 9110 §6.6.1,
-/// §8.8.2), or zero if unknown.
+/// Returns how long ago an HLS playlist was modified, or zero if unknown. That is the time from its
+/// response's `Last-Modified` to its `Date`, both from the server's own clock (RFC 9110 §6.6.1, §8.8.2).
 fn playlist_age(headers: &HeaderMap) -> Duration {
     let parse_date = |name| httpdate::parse_http_date(headers.get(name)?.to_str().ok()?).ok();
     let modified = parse_date(header::DATE).zip(parse_date(header::LAST_MODIFIED));

@@ -77,8 +77,9 @@ impl PositionTracker {
         unchanged_since + std::mem::take(&mut self.stall_credit)
     }
 
-    /// Records `position` as the newest point that the live HLS playlist has reached, and returns
-    /// `unchanged_since`. `has_advanced` is `false` if the playlist moved backward to get there.
+    /// Records `position` (next segment number and part count) as the newest state of the live HLS playlist,
+    /// unchanged since `unchanged_since`, and returns that same instant. `has_advanced` is `false` if the
+    /// playlist moved backward to get there.
     fn set_newest(
         &mut self,
         position: PlaylistPosition,
@@ -89,8 +90,9 @@ impl PositionTracker {
         unchanged_since
     }
 
-    /// Returns the HLS playlist positions (next segment number and part count) that were observed within
-    /// `max_age` but have been unchanged for longer, most recent first.
+    /// Returns the states (next segment number and part count) in which a live HLS playlist appears to be
+    /// stuck, most recent first: those that a probe saw within the last `max_age` and that have been
+    /// unchanged for longer than that.
     pub(super) fn stale_positions(
         &self,
         max_age: Duration,

@@ -23,7 +23,8 @@ const SKEW_CHANGE_THRESHOLD_SECS: u64 = 60;
 /// A server's clock skew is reported again after this time, even if it is unchanged.
 const SKEW_REPORT_INTERVAL: Duration = Duration::from_secs(600);
 
-/// Sends the check's request and validates the response. Adds any reported load and clock skew to `details`.
+/// Probes a node by sending an HTTP health check's request and validating the response. Adds any load that
+/// the node reports, and the skew of its clock, to `details`.
 pub(super) async fn probe_http(
     probe: &ProbeContext<'_>,
     check: &HttpCheck,
@@ -54,8 +55,9 @@ pub(super) async fn probe_http(
     Ok(())
 }
 
-/// Returns the check's request path and headers with `${KEY}` replaced by the secret from `key_file`. In the
-/// path, the key is percent-encoded to preserve `&`, `+` and `#`.
+/// Returns an HTTP health check's request path and headers with the placeholder `${KEY}` replaced by the
+/// secret from the check's `key_file`. In the path, the secret is percent-encoded to preserve `&`, `+` and
+/// `#`.
 fn insert_secret_key(check: &HttpCheck, secrets: &CheckSecrets) -> (String, Vec<(String, String)>) {
     let encode = |key: &str| form_urlencoded::byte_serialize(key.as_bytes()).collect::<String>();
     let path = secrets

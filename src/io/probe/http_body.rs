@@ -74,7 +74,8 @@ impl<B: Body<Data = Bytes, Error = hyper::Error> + Unpin> BodyReader<B> {
         }
     }
 
-    /// Appends the next non-empty data frame to the buffer, up to the size limit.
+    /// Appends the next non-empty data frame of the HTTP response body to the buffer, up to the size limit.
+    /// Returns whether data was added, the limit was exceeded, or the body has ended.
     async fn read_frame(&mut self) -> Result<ReadProgress, ProbeError> {
         while let Some(frame) = self.body.frame().await {
             let frame = frame.map_err(|error| convert_hyper_error("body", &error))?;

@@ -114,7 +114,8 @@ impl HttpOrigin {
         })
     }
 
-    /// Resolves a URI reference from the document at `base` to a path on this server.
+    /// Resolves a URI `reference`, such as a redirect or an HLS playlist entry, to a path and query on the
+    /// probed HTTP server. `base` is the path of the document that contains the reference.
     ///
     /// # Errors
     /// Returns the reason why a probe cannot follow the reference.
@@ -203,7 +204,8 @@ impl HttpConnection {
         deadline.run_step("request", exchange).await
     }
 
-    /// Builds the hyper request for this connection's HTTP version, and adds the default headers.
+    /// Builds the hyper request for a health probe in the form that this connection's HTTP version requires,
+    /// and adds default headers such as `User-Agent` unless `request` sets them.
     fn build_request(&self, request: ProbeRequest<'_>) -> Result<Request<Full<Bytes>>, hyper::http::Error> {
         let ProbeRequest { method, path, headers, body } = request;
         let builder = Request::builder().method(method);
@@ -249,8 +251,8 @@ struct ConnectionTasks(Arc<Mutex<JoinSet<()>>>);
 struct ConnectionExecutor(Weak<Mutex<JoinSet<()>>>);
 
 impl ConnectionTasks {
-    /// Drives the connection in the background. Its errors are ignored here, because the pending request
-    /// reports them.
+    /// Spawns hyper's `connection` future, which performs the I/O of a probe's HTTP connection, as a
+    /// background task. Its errors are ignored here, because the pending request reports them.
     fn spawn_connection<E>(&self, connection: impl Future<Output = Result<(), E>> + Send + 'static) {
         let task = async {
             let _ = connection.await;

@@ -78,8 +78,8 @@ fn count_clients(numbers: &[f64], baseline: u32) -> Option<u32> {
     (total.is_finite() && total >= 0.0).then(|| (total.ceil() as u32).saturating_sub(baseline))
 }
 
-/// Reads the body of a probe's HTTP response and returns the numbers that `source` selects (at least one), or
-/// the reason why there are none.
+/// Reads the body of a probe's HTTP response, and returns the node's load figures in it: the JSON numbers or
+/// Prometheus sample values that `source` selects (at least one). The error is the reason why there are none.
 async fn read_numbers(
     probe: &ProbeContext<'_>,
     source: &LoadSource,
@@ -115,8 +115,8 @@ fn update_rate(last: &mut Option<CounterSample>, current: CounterSample) -> Opti
     (current.value >= previous.value).then(|| (current.value - previous.value) / interval.as_secs_f64())
 }
 
-/// Converts the fraction of its capacity that a node reports as `used` into a load detail for the probe's
-/// result. Returns `None` if it is negative or not finite.
+/// Wraps `used`, the fraction of its capacity that a probed node reports as in use, as the load measurement
+/// that accompanies the probe's result. Returns `None` if it is negative or not finite.
 fn load_detail(used: f64) -> Option<ProbeDetail> {
     (used.is_finite() && used >= 0.0).then_some(ProbeDetail::Load { used })
 }

@@ -82,7 +82,8 @@ fn set_length(message: &mut [u8], extra_len: usize) {
     message[2..4].copy_from_slice(&length.to_be_bytes());
 }
 
-/// Computes the HMAC over everything that precedes MESSAGE-INTEGRITY (RFC 8489 §14.5).
+/// Computes the HMAC for a STUN message's MESSAGE-INTEGRITY attribute over `preceding`, the bytes before that
+/// attribute, keyed with the ICE `password` (RFC 8489 §14.5).
 fn compute_integrity(preceding: &[u8], password: &str) -> Hmac<Sha1> {
     let mut message = preceding.to_vec();
     set_length(&mut message, 24);

@@ -99,7 +99,7 @@ pub(super) async fn probe_icmp(
 }
 
 impl IcmpSockets {
-    /// Returns the socket for the address family of `ip`. Opens one if there is none or the previous one
+    /// Returns the ICMP socket for the address family of `ip`. Opens one if there is none or the previous one
     /// failed.
     fn get_or_open(&self, ip: IpAddr) -> Result<Arc<IcmpSocket>, ProbeError> {
         let slot = if ip.is_ipv4() { &self.v4 } else { &self.v6 };
@@ -174,7 +174,8 @@ fn describe_open_error(error: &std::io::Error) -> String {
     }
 }
 
-/// Receives echo replies and notifies the waiting probes. Returns when the socket fails.
+/// Receives ICMP echo replies on `socket`, and notifies the probe in `pending` that is waiting for each.
+/// Returns when the socket fails.
 async fn receive_replies(socket: Arc<UdpSocket>, pending: Arc<PendingEchoes>) {
     let mut buf = [0; MAX_DATAGRAM_BYTES];
     while let Ok((len, from)) = socket.recv_from(&mut buf).await {
@@ -192,8 +193,9 @@ async fn receive_replies(socket: Arc<UdpSocket>, pending: Arc<PendingEchoes>) {
     lock_ignore_poison(&pending).clear();
 }
 
-/// Builds an echo request that carries `token`. Unprivileged sockets overwrite the identifier, and the kernel
-/// computes the ICMPv6 checksum.
+/// Builds an ICMP echo request for the address family of `address`, with `token` as the payload by which its
+/// reply is recognized. Unprivileged sockets overwrite the identifier, and the kernel computes the ICMPv6
+/// checksum.
 fn build_echo_request(address: IpAddr, token: EchoToken) -> [u8; ECHO_LEN] {
     let mut bytes = [0; ECHO_LEN];
     bytes[0] = if address.is_ipv4() { TYPES_V4.0 } else { TYPES_V6.0 };

@@ -38,6 +38,7 @@ const MAX_STALE_AGE: Duration = Duration::from_secs(3600);
 pub(super) struct TargetResolver(Mutex<Option<(Arc<[SocketAddr]>, TokioResolver)>>);
 
 impl std::fmt::Debug for TargetResolver {
+    /// Writes only the type's name.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("TargetResolver")
     }

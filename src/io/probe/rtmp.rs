@@ -121,7 +121,8 @@ async fn handshake(stream: &mut (impl AsyncRead + AsyncWrite + Unpin)) -> Result
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> RtmpSession<S> {
-    /// Sends the encoded `command` and waits for its `_result`. Returns the values after the transaction ID.
+    /// Sends the AMF0-encoded RTMP `command` and waits for the server's `_result` for `transaction_id`.
+    /// Returns the encoded values after the transaction ID. `command_name` is used in error messages.
     async fn call_command(
         &mut self,
         command_name: &str,
@@ -169,8 +170,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RtmpSession<S> {
         })
     }
 
-    /// Returns an error for the command `command_name` if `message` is its `_error`, or an `onStatus` with
-    /// level `error`.
+    /// Returns a probe failure if `message` shows that the RTMP server rejected the command `command_name`:
+    /// it is the `_error` response to `transaction_id`, or an `onStatus` with level `error`. `layer` names
+    /// the protocol step to report in the error.
     pub(super) fn detect_rejection(
         &self,
         layer: &'static str,
@@ -201,8 +203,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RtmpSession<S> {
         self.stream.flush().await.map_err(|error| ProbeError::from_io(layer, &error))
     }
 
-    /// Returns the next complete message already received, if any. Tracks the acknowledgement window and
-    /// counts ping responses.
+    /// Returns the next complete RTMP message that has already been received, if any. Records the server's
+    /// acknowledgement window size and counts ping responses along the way. `layer` names the protocol step
+    /// to report in an error.
     pub(super) fn next_message(&mut self, layer: &'static str) -> Result<Option<RtmpMessage>, ProbeError> {
         let message = self.decoder.next_message().map_err(|reason| ProbeError::at_layer(layer, reason))?;
         if let Some(RtmpMessage { kind: WINDOW_SIZE, body }) = &message
@@ -283,7 +286,7 @@ fn parse_stream_id(result: &[u8]) -> Option<u32> {
     (id.fract() == 0.0 && (0.0..=f64::from(u32::MAX)).contains(&id)).then_some(id as u32)
 }
 
-/// Returns whether the message is a ping response.
+/// Returns whether `message` is an RTMP PingResponse user control message.
 pub(super) fn is_pong(message: &RtmpMessage) -> bool {
     message.kind == USER_CONTROL && message.body.starts_with(&PING_RESPONSE)
 }
@@ -294,7 +297,8 @@ pub(super) fn is_response(message: &RtmpMessage, transaction_id: f64) -> bool {
     matches!(parse_command(message), Some((b"_result" | b"_error", response_id, _)) if response_id == transaction_id)
 }
 
-/// Returns the `code` property if the message is an `onStatus`.
+/// Returns the `code` property, such as `NetStream.Publish.Start`, if `message` is an RTMP `onStatus`
+/// command.
 pub(super) fn parse_status_code(message: &RtmpMessage) -> Option<String> {
     parse_command(message)
         .filter(|(name, ..)| *name == b"onStatus")

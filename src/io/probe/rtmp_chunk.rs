@@ -57,12 +57,13 @@ struct ChunkHeader {
 }
 
 impl ChunkDecoder {
-    /// Creates a decoder for a connection that has just completed the handshake.
+    /// Creates a decoder that reassembles RTMP messages from chunks, for a connection that has just completed
+    /// the handshake.
     pub(super) fn new() -> ChunkDecoder {
         ChunkDecoder { buffer: Vec::new(), chunk_size: DEFAULT_CHUNK_SIZE, streams: Vec::new() }
     }
 
-    /// Appends received bytes.
+    /// Buffers bytes received from the RTMP server, to be decoded into messages later.
     pub(super) fn push(&mut self, bytes: &[u8]) {
         self.buffer.extend_from_slice(bytes);
     }
@@ -101,7 +102,8 @@ impl ChunkDecoder {
         Some((kind, &self.buffer[header.size_bytes..end]))
     }
 
-    /// Parses the next chunk header (§5.3.1). Returns `None` if it is incomplete.
+    /// Parses the RTMP chunk header at the start of the buffered input without consuming it (RTMP
+    /// specification §5.3.1). Returns `None` if it is incomplete.
     fn parse_header(&self) -> Result<Option<ChunkHeader>, &'static str> {
         let bytes = &self.buffer[..];
         let Some(first) = bytes.first() else { return Ok(None) };
@@ -169,7 +171,8 @@ impl ChunkDecoder {
         Ok(index)
     }
 
-    /// Handles an Abort message by discarding the partially received message that it names (§5.4.2).
+    /// Handles an RTMP Abort message by discarding the partially received message on the chunk stream that
+    /// `body` names (RTMP specification §5.4.2).
     fn abort_message(&mut self, body: &[u8]) {
         let Ok(id) = body.try_into().map(u32::from_be_bytes) else { return };
         for stream in self.streams.iter_mut().filter(|stream| stream.id == id) {
@@ -178,7 +181,7 @@ impl ChunkDecoder {
     }
 }
 
-/// Parses the payload of a Set Chunk Size message.
+/// Parses the new chunk size in bytes from the payload of an RTMP Set Chunk Size message.
 fn parse_chunk_size(body: &[u8]) -> Result<usize, &'static str> {
     let size = body
         .try_into()

@@ -16,7 +16,7 @@ const LAYER: &str = "media";
 /// Length of a sub-message header in an aggregate message, in bytes (§7.1.6).
 const AGGREGATE_HEADER_LEN: usize = 11;
 
-/// Plays a stream until audio or video arrives.
+/// Plays the RTMP stream `stream_name` for a health probe, and succeeds as soon as audio or video arrives.
 pub(super) async fn play_stream<S: AsyncRead + AsyncWrite + Unpin>(
     mut session: RtmpSession<S>,
     stream_name: &str,

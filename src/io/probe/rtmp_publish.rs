@@ -145,7 +145,8 @@ fn finish_in_background<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
     });
 }
 
-/// Sends `publish` and waits until the stream has started.
+/// Sends the RTMP `publish` command for `stream_name` on the message stream `stream_id`, and waits until the
+/// server reports `NetStream.Publish.Start`.
 async fn start_publishing<S: AsyncRead + AsyncWrite + Unpin>(
     session: &mut RtmpSession<S>,
     stream_name: &str,
@@ -239,7 +240,7 @@ fn encode_ping() -> Vec<u8> {
     encode_message(2, USER_CONTROL, 0, &PING_REQUEST)
 }
 
-/// Encodes the commands that end a stream: `FCUnpublish` and `deleteStream`.
+/// Encodes the RTMP commands that end a probe's published test stream: `FCUnpublish` and `deleteStream`.
 fn encode_end_commands(stream_name: &str, stream_id: u32) -> Vec<u8> {
     let mut delete = begin_command("deleteStream", 7.0);
     delete.push(NULL);

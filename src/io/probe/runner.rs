@@ -154,8 +154,9 @@ struct PendingWork {
 struct ChannelClosedError;
 
 impl ProbeRunner {
-    /// Switches to a new list of addresses to probe, and returns the scheduler actions that result. Reuses
-    /// the state of unchanged health checks, and drops the state of removed addresses.
+    /// Switches the health prober to a new list of addresses to probe, and returns the resulting actions to
+    /// execute, such as starting or canceling probes. Reuses the state of unchanged health checks, and drops
+    /// the state of removed addresses.
     fn load_targets(&mut self, list: &ProbeList) -> PendingWork {
         let mut old = std::mem::take(&mut self.check_states);
         for spec in list.targets.iter().map(|entry| &entry.spec) {
@@ -178,7 +179,8 @@ impl ProbeRunner {
         work
     }
 
-    /// Returns when the next timer is due. A finishing probe may wake the prober earlier.
+    /// Returns when the health prober must next wake up: for its scheduler's next timer, to send a status
+    /// report, or to check whether this process was paused. A finishing probe may wake it earlier.
     fn next_wakeup(&self) -> Instant {
         let heartbeat = (!self.in_flight.is_empty()).then_some(self.last_heartbeat + HEARTBEAT_INTERVAL);
         [self.scheduler.next_wakeup(), self.retry_report_at, heartbeat]
@@ -187,9 +189,9 @@ impl ProbeRunner {
             .fold(self.next_lag_report, Instant::min)
     }
 
-    /// Records that the prober is running, and returns the current time. If a gap since the last call shows
-    /// that this process was stalled, extends the deadlines of the probes in flight by the stall. Call this
-    /// before `scheduler` can mark any of them as late.
+    /// Records that the health prober is running, and returns the current time. If a gap since the last call
+    /// shows that this process was stalled (paused or starved of CPU), extends the deadlines of the probes in
+    /// flight by that time. Call this before the probe scheduler can mark any of them as late.
     fn record_heartbeat(&mut self) -> Instant {
         let now = self.clock.record_heartbeat();
         let stall =
@@ -214,9 +216,9 @@ impl ProbeRunner {
         work
     }
 
-    /// Passes the results of the finished probe task `first` and of any others that are ready to the
-    /// scheduler, up to [`MAX_RESULTS_PER_BATCH`] in total. Returns the scheduler actions to execute and the
-    /// probe details to publish.
+    /// Passes the results of the finished probe task `first` and of any others that are ready to the probe
+    /// scheduler, up to [`MAX_RESULTS_PER_BATCH`] in total. Returns the actions that the scheduler requests
+    /// (starting, canceling or reporting probes) and the probes' extra measurements to publish, such as load.
     fn collect_finished(&mut self, first: Result<(Id, FinishedProbe), JoinError>) -> PendingWork {
         let (mut work, now) = (PendingWork::default(), self.record_heartbeat());
         self.record_finished(first, now, &mut work);
@@ -227,8 +229,9 @@ impl ProbeRunner {
         work
     }
 
-    /// Passes a finished task's result to the scheduler, and adds the resulting actions and the probe's
-    /// details to `work`.
+    /// Passes the result of a finished probe task to the probe scheduler; a panic counts as an error of this
+    /// server. Adds the scheduler's follow-up actions and the probe's extra measurements, such as load, to
+    /// `work`.
     fn record_finished(
         &mut self,
         joined: Result<(Id, FinishedProbe), JoinError>,
@@ -252,8 +255,9 @@ impl ProbeRunner {
         }
     }
 
-    /// Sends the probe details in `work` (such as reported load) to `publisher`, and executes its scheduler
-    /// actions and any follow-up actions: starting probes, canceling them and reporting their results.
+    /// Sends the probes' extra measurements in `work` (such as reported load) to `publisher`, then executes
+    /// the actions that the probe scheduler requested in `work` and any that follow from them: starting
+    /// probes, canceling them and reporting their results.
     fn execute_work(
         &mut self,
         work: PendingWork,
@@ -283,8 +287,9 @@ impl ProbeRunner {
         Ok(())
     }
 
-    /// Sends `publisher` the periodic report of how late the prober has been running, if it is due, and any
-    /// health state changes. If the channel is full, schedules a retry for the changes.
+    /// Sends `publisher` any changes in the health of probed addresses and, if it is due, the periodic report
+    /// of how far the health prober has lagged behind its schedule. If the channel is full, schedules a retry
+    /// for the changes.
     fn send_report(&mut self, publisher: &mpsc::Sender<ProberMessage>) -> Result<(), ChannelClosedError> {
         let now = Instant::now();
         if now >= self.next_lag_report {
@@ -307,8 +312,9 @@ impl ProbeRunner {
         Ok(())
     }
 
-    /// Spawns a probe task. If the node is in a drill (a simulated outage) or too many probes are in flight,
-    /// reports a result to the scheduler immediately instead.
+    /// Spawns the task that runs the health probe described by `spec`. If the node is in a drill (a simulated
+    /// outage) or too many probes are in flight, reports a result to the probe scheduler immediately instead,
+    /// and adds the scheduler's follow-up actions to `actions`.
     fn start_probe(
         &mut self,
         probe: ProbeId,

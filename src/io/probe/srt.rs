@@ -274,7 +274,7 @@ pub(super) fn build_control_header(kind: u16, socket_id: u32) -> Vec<u8> {
     bytes
 }
 
-/// Builds the control packet that closes the connection to the peer's socket `socket_id`.
+/// Builds the SRT shutdown control packet that closes the connection to the peer's socket `socket_id`.
 fn build_shutdown(socket_id: u32) -> Vec<u8> {
     [build_control_header(TYPE_SHUTDOWN, socket_id), vec![0; 4]].concat()
 }
@@ -320,7 +320,8 @@ fn find_extension(mut extensions: &[u8], kind: u16) -> Option<&[u8]> {
     None
 }
 
-/// Reverses each four-byte group, as libsrt does for all non-numeric fields.
+/// Reverses the byte order within each four-byte group, as libsrt does for all non-numeric fields of an SRT
+/// handshake, such as the peer's IP address.
 fn swap_word_bytes(bytes: &[u8]) -> Vec<u8> {
     bytes.chunks(4).flat_map(|group| group.iter().rev().copied()).collect()
 }

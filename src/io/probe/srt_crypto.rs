@@ -56,6 +56,7 @@ impl WrappingKey {
 }
 
 impl std::fmt::Debug for WrappingKey {
+    /// Writes `<redacted>` instead of the encryption key.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("<redacted>")
     }

@@ -108,8 +108,8 @@ impl SrtSender<'_> {
         }
     }
 
-    /// Sends data packet number `index` of the stream, and returns the free buffer space that its ACK
-    /// reports.
+    /// Sends `payload` as the SRT data packet at position `index` in the test stream, and waits for its ACK.
+    /// Returns the free receive buffer space that the ACK reports, or `None` if the ACK has no such field.
     async fn send_and_await_ack(
         &self,
         index: u32,
@@ -150,7 +150,8 @@ impl SrtSender<'_> {
         self.initial_sequence.wrapping_add(index) & SEQUENCE_MASK
     }
 
-    /// Builds data packet number `index`, encrypting the payload if the stream has a key.
+    /// Builds the SRT data packet at position `index` (from 0) in the probe's test stream, encrypting the
+    /// payload if the stream has a key.
     fn build_data_packet(&self, index: u32, mut payload: Vec<u8>, timestamp: Duration) -> Vec<u8> {
         let sequence = self.sequence_number(index);
         if let Some(key) = self.key {

@@ -103,9 +103,9 @@ pub(super) async fn probe_tls(
     }
 }
 
-/// Fails if the server sends an alert before closing. In TLS 1.3, the client finishes its handshake before
-/// the server sees the client certificate, so a rejection arrives one round trip later. The probe's elapsed
-/// time covers at least two round trips.
+/// Waits briefly after a probe's TLS handshake, and fails if the server sends a TLS alert. In TLS 1.3, the
+/// client finishes its handshake before the server sees the client certificate, so a rejection arrives one
+/// round trip later. The wait is based on the probe's elapsed time, which covers at least two round trips.
 async fn wait_for_rejection(
     stream: &mut TlsStream<TcpStream>,
     deadline: &ProbeDeadline,

@@ -80,9 +80,10 @@ pub fn read_commits(directory: &Path) -> Result<StoredCommits, String> {
     })
 }
 
-/// Recovers the pinned commit from the audit log, for when [`COMMITS_FILE`] is lost. `entries` are oldest first, and
-/// `active_commit` is the commit that was served last. Returns `None` if the log records neither a pin nor
-/// its removal, and `Some(None)` if no commit is pinned.
+/// Recovers from the audit log which git commit of the configuration an operator has pinned by a rollback,
+/// for when [`COMMITS_FILE`] is lost. `entries` are oldest first, and `active_commit` is the commit that was
+/// served last. Returns `None` if the log records neither a pin nor its removal, and `Some(None)` if no
+/// commit is pinned.
 pub fn recover_pin_from_audit(entries: &[Value], active_commit: Option<&str>) -> Option<Option<CommitPin>> {
     let is_done = |entry: &&Value| entry["done"] == true;
     let last = entries

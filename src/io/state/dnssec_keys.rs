@@ -71,7 +71,8 @@ pub fn read_zone_keys(state_dir: &Path, origin: &Name) -> Result<Vec<ZoneKey>, S
     read_listed_zone_keys(state_dir, origin, &list_key_files(state_dir)?)
 }
 
-/// Like [`read_zone_keys`], but takes the list of key files from the caller.
+/// Reads the DNSSEC keys of the zone `origin` from the state directory, like [`read_zone_keys`], but takes
+/// the key files from `listed` instead of listing the directory.
 ///
 /// # Errors
 /// Same as [`read_zone_keys`].
@@ -112,7 +113,8 @@ const RESTORE_HINT: &str = "; restore the key from a backup or another nameserve
     permanently lost, delete both of its files, run `steerdns key generate`, and replace the DS record in \
     the parent zone";
 
-/// Reads a key file as text. The error is a phrase that follows the file's name in a message.
+/// Reads a public or private DNSSEC key file as text. The error is a phrase, such as "is missing", that
+/// follows the file's name in a message.
 fn read_key_file(path: &Path) -> Result<String, String> {
     read_text(path).map_err(|error| format!("cannot be read: {error}"))?.ok_or_else(|| "is missing".into())
 }

@@ -184,9 +184,10 @@ impl JournalReplay {
         true
     }
 
-    /// Completes the replay of the journal of dynamic DNS record changes into `stored`: imports changes in an
-    /// older release's format, and restores the generator of unique IDs for this server's changes. An
-    /// incomplete last batch of changes is applied only if there are `corrupt_lines`.
+    /// Completes the startup replay of the journal of dynamic DNS record changes into `stored`: imports
+    /// changes in an older release's format, and restores the generator of unique IDs for this server's
+    /// changes. A partly written last batch of changes is discarded, unless the journal has `corrupt_lines`,
+    /// in which case its readable part is applied.
     fn finish(self, stored: &mut StoredJournal, corrupt_lines: &[usize]) {
         let incomplete = self.decoder.into_incomplete();
         stored.is_torn |= !incomplete.is_empty();
@@ -225,8 +226,8 @@ fn file_identity(metadata: &Metadata) -> String {
     format!("{inode}-{}", created.unwrap_or_default().as_nanos())
 }
 
-/// Encodes batches of dynamic DNS record changes as JSON lines for the journal. If `replica` (the generator
-/// of unique IDs for this server's changes) is given, a line that records its state comes first.
+/// Encodes `deltas`, batches of dynamic DNS record changes, as JSON lines for the journal file. `replica` is
+/// the generator of unique IDs for this server's changes; if it is given, a first line records its next ID.
 fn encode_lines(replica: Option<DotIssuer>, deltas: &[&JournalDelta]) -> io::Result<String> {
     let replica = replica.map(|replica| ReplicaLine { replica: EncodedDot::new(replica.peek_dot()) });
     let mut text = replica
@@ -290,14 +291,15 @@ pub fn back_up_legacy_journal(directory: &Path) -> io::Result<&'static str> {
         .map(|()| LEGACY_BACKUP_FILE)
 }
 
-/// Reads the saved upper bound for the dynamic record journal's change counter, on which SOA serials are
-/// based. Returns `None` if this directory has never had a journal or the file is unusable.
+/// Reads the saved upper bound on the counter of dynamic DNS record changes. SOA serials are based on that
+/// counter, so the bound is needed if the journal of changes is lost. Returns `None` if this state directory
+/// has never had a journal or the file is unusable.
 pub fn read_head_limit(directory: &Path) -> Option<u64> {
     read_json(directory, HEAD_LIMIT_FILE, "the file will be recreated", |limit| Ok(Some(limit))).ok()?
 }
 
-/// Saves an upper bound for the dynamic record journal's change counter, on which SOA serials are based, for
-/// use if the journal is lost.
+/// Saves an upper bound on the counter of dynamic DNS record changes to the state `directory`. SOA serials
+/// are based on that counter, so the bound is needed if the journal of changes is lost.
 pub fn write_head_limit(directory: &Path, limit: u64) -> io::Result<()> {
     write_json(directory, HEAD_LIMIT_FILE, &limit)
 }

@@ -66,7 +66,8 @@ impl PathBaselineRow {
         }
     }
 
-    /// Returns the cluster, node, address and check, by which rows are ordered.
+    /// Returns the key by which saved network latency and loss measurements are sorted: the probed cluster,
+    /// node, IP address and health check name.
     fn sort_key(&self) -> (&str, &str, IpAddr, &str) {
         let StoredTarget { cluster, node, address, check, .. } = &self.target;
         (cluster, node, *address, check)

@@ -63,7 +63,8 @@ impl ClusterUtilization {
     }
 }
 
-/// Renders all clusters, each with a table of its nodes that is expanded if there is a problem.
+/// Renders the dashboard's list of all clusters, each with a table of its nodes that is expanded if there is
+/// a problem. `map`, if given, supplies each cluster's color on the world map.
 pub(super) fn render_clusters(status: &ServerStatus, map: Option<&CoverageMap>) -> Markup {
     let hues = map.map(super::map::assign_hues).unwrap_or_default();
     let find_coverage = |key: &str| {

@@ -108,7 +108,8 @@ fn describe_verdict_changes(group: &[&Value]) -> String {
     }
 }
 
-/// Returns the dashboard's label for the `kind` of an event.
+/// Returns the dashboard's label for the `kind` field of a server event, such as `health` for `verdict`. Most
+/// kinds are shown unchanged.
 fn kind_label(kind: &str) -> &str {
     match kind {
         "verdict" => "health",
@@ -138,7 +139,8 @@ pub(super) fn render_events(events: &[Value]) -> Markup {
     }
 }
 
-/// Renders the overrides that operators set at run time.
+/// Renders the dashboard's table of the overrides (drain, down or up) that operators set on nodes at run
+/// time.
 pub(super) fn render_overrides(overrides: &[OverrideStatus]) -> Markup {
     html! {
         (render_heading("Overrides", "/overrides"))
@@ -165,8 +167,8 @@ pub(super) fn render_overrides(overrides: &[OverrideStatus]) -> Markup {
     }
 }
 
-/// Renders the running or most recent drill (a failover test that makes chosen nodes fail), with how long
-/// each address took to leave the answers and to return.
+/// Renders the dashboard section for the running or most recent drill (a failover test that makes chosen
+/// nodes fail), with how long each address took to be removed from DNS answers and to return.
 pub(super) fn render_drill(drill: Option<&DrillStatus>) -> Markup {
     let format_seconds =
         |seconds: Option<f64>| seconds.map_or("pending".into(), |seconds| format!("{seconds:.1} s"));

@@ -6,7 +6,8 @@ use serde_json::Value;
 use super::format::{json_items, json_str, render_command, strip_trailing_dot};
 use super::{DashboardParams, render_heading, render_state};
 
-/// Renders the form for entering a name, a client and a record type.
+/// Renders the dashboard form that asks which DNS answer a client gets and why, with fields for a name, a
+/// client and a record type.
 pub(super) fn render_form(params: &DashboardParams, services: &[&str]) -> Markup {
     let example = services.last().copied().unwrap_or_default();
     html! {
@@ -64,8 +65,9 @@ fn render_answer(explanation: &Value) -> Markup {
     }
 }
 
-/// Says why the client's top-ranked cluster was not chosen: it is down, drained, withdrawn or awaiting manual
-/// failback. Returns an empty string otherwise.
+/// Says why the client's top-ranked cluster was not chosen, given the `/explain` JSON in `explanation`: it is
+/// down, is drained, has no addresses in rotation, or is awaiting manual failback. Returns an empty string
+/// otherwise.
 fn describe_skipped_best(explanation: &Value) -> String {
     let Some(best) =
         json_items(&explanation["list"]).next().filter(|best| best["cluster"] != explanation["cluster"])

@@ -29,7 +29,8 @@ const SEPARATION_PASSES: usize = 30;
 /// How many countries are listed as query sources.
 const MAX_LISTED_COUNTRIES: usize = 12;
 
-/// Renders the map section: the service selector, the map, and its text version.
+/// Renders the dashboard section with the world map of which cluster serves each area: a selector for one of
+/// `services`, the map, and its text version.
 pub(super) fn render_map_section(data: &DashboardData, services: &[&str]) -> Markup {
     let title = "Routing map";
     let map = match &data.map {
@@ -60,8 +61,8 @@ pub(super) fn render_map_section(data: &DashboardData, services: &[&str]) -> Mar
     }
 }
 
-/// Renders the service selector. `selected` may be missing from `services`, because a service may have been
-/// renamed.
+/// Renders the dashboard form that selects the service and record type shown on the world map. `selected` may
+/// be missing from `services`, because a service may have been renamed.
 fn render_service_selector(services: &[&str], selected: &str) -> Markup {
     let choices =
         || services.iter().flat_map(|service| ["A", "AAAA"].map(|family| format!("{service} {family}")));
@@ -219,7 +220,8 @@ fn build_markers<'m>(map: &'m CoverageMap, status: &ServerStatus) -> Vec<MapMark
 /// Where clusters without a location are drawn: in the empty South Pacific.
 const FALLBACK_LOCATION: [f64; 2] = [-50.0, -130.0];
 
-/// Returns a cluster's position in SVG coordinates, before [`separate_markers`] adjusts it.
+/// Returns a cluster's position on the dashboard's world map in SVG coordinates, before [`separate_markers`]
+/// moves overlapping markers apart.
 fn cluster_position(served: &ClusterCoverage) -> (f64, f64) {
     let [lat, lon] = served.place.unwrap_or(FALLBACK_LOCATION);
     GeoPoint::new(lat, lon).map_or((0.0, 0.0), project_point)

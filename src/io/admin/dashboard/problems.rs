@@ -74,7 +74,8 @@ fn element_id(problem: &ActiveProblem) -> String {
         .join("-")
 }
 
-/// Renders one problem with its severity, start time and impact on viewers.
+/// Renders a dashboard entry for one problem that the server has detected, with its alert severity, start
+/// time and impact on clients.
 fn render_problem(problem: &ActiveProblem) -> Markup {
     let is_resolved = problem.stage == AlertStage::Ending;
     let (icon, label) = match problem.severity {

@@ -34,7 +34,8 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(15);
 /// and resumes where it left off.
 const SEND_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Returns the `/events` route.
+/// Returns the admin API's `/events` route, which lists or streams server events such as reloads and health
+/// changes.
 pub(super) fn routes() -> Router<SharedBackend> {
     let subscriber_permits = Arc::new(Semaphore::new(MAX_SUBSCRIBERS));
     Router::new().route(
@@ -45,8 +46,9 @@ pub(super) fn routes() -> Router<SharedBackend> {
     )
 }
 
-/// Handles `GET /events`: responds with a JSON array if the client requests JSON, and with an event stream
-/// otherwise.
+/// Handles `GET /events`: returns server events, such as reloads and health changes, as a JSON array if the
+/// client requests JSON, and as a stream of server-sent events otherwise. `subscriber_permits` limits the
+/// number of open streams.
 async fn get_events(
     ReadAccess(peer): ReadAccess,
     State(backend): State<SharedBackend>,

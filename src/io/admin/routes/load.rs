@@ -42,12 +42,14 @@ struct LoadAccepted {
     code: u8,
 }
 
-/// Returns the routes for load reports.
+/// Returns the admin API's `/load/...` routes, through which nodes report how much of their capacity is in
+/// use.
 pub(super) fn routes() -> Router<SharedBackend> {
     Router::new().route("/load/{cluster}/{node}", put(put_load)).route("/load/srs", post(post_srs_heartbeat))
 }
 
-/// Handles `PUT /load/CLUSTER/NODE`, whose body is JSON such as `{"load": 0.42}`.
+/// Handles `PUT /load/CLUSTER/NODE`, by which a node reports the fraction of its capacity that is in use. The
+/// body is JSON such as `{"load": 0.42}`.
 async fn put_load(
     State(backend): State<SharedBackend>,
     peer: AdminPeer,
@@ -64,8 +66,9 @@ async fn put_load(
     submit_load(&backend, LoadReporter::Node { cluster, node }, utilization.ok_or(hint))
 }
 
-/// Handles an SRS heartbeat (`heartbeat { url http://…/load/srs?token=…; device_id …; summaries on; }`). The
-/// node's load is the machine's CPU utilization.
+/// Handles a heartbeat from a node that runs the SRS media server, and records the machine's CPU utilization
+/// as the node's load. SRS sends it if configured with `heartbeat { url http://…/load/srs?token=…; device_id
+/// …; summaries on; }`.
 async fn post_srs_heartbeat(
     State(backend): State<SharedBackend>,
     peer: AdminPeer,

@@ -122,8 +122,8 @@ async fn get_plan(
     coalescer.get_or_build("plan", move || serialize_json(&backend.plan())).await.map(json_response)
 }
 
-/// Handles `GET /readyz`. It only reveals whether the initial probes have finished, so it needs no
-/// authorization: a kubelet has neither one of our names nor a token.
+/// Handles `GET /readyz`, the readiness probe. It only reveals whether the initial health checks have
+/// finished, so it needs no authorization: a kubelet sends neither an allowed Host name nor a token.
 async fn get_readiness(State(backend): State<SharedBackend>) -> Result<&'static str, ApiError> {
     backend
         .check_ready()
@@ -213,8 +213,9 @@ async fn get_dynamic_records(
         .map(json_response)
 }
 
-/// Returns a page of the recorded history of this server, or of the fleet member in the `server` query
-/// parameter. `since` and `until` are RFC 3339 times, and `from` is the page cursor.
+/// Returns a page of the recorded history that incident reports are built from, for this server or for the
+/// fleet member in the `server` query parameter. `since` and `until` are RFC 3339 times, and `from` is the
+/// page cursor.
 async fn get_history(
     _: ReadAccess,
     State(backend): State<SharedBackend>,
