@@ -50,14 +50,16 @@ impl SlowPathJob {
         SlowPathJob { query, endpoints, send_response: Box::new(send_response) }
     }
 
-    /// Sends `message` from the socket on which the query arrived. Never blocks: over UDP, the response is
-    /// lost if the send buffer is full. If the job is dropped instead, the client gets no response.
+    /// Sends `message`, the response to this deferred DNS query, from the socket on which the query arrived.
+    /// Never blocks: over UDP, the response is lost if the send buffer is full. If the job is dropped
+    /// instead, the client gets no response.
     pub fn respond(self, message: &[u8]) {
         (self.send_response)(message);
     }
 }
 
 impl fmt::Debug for SlowPathJob {
+    /// Formats the deferred query and its client and server addresses, omitting the response callback.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let SlowPathJob { query, endpoints, send_response: _ } = self;
         f.debug_struct("Errand").field("query", query).field("endpoints", endpoints).finish()

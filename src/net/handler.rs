@@ -59,12 +59,14 @@ const WALL_CLOCK_MAX_AGE: Duration = Duration::from_millis(250);
 
 #[expect(clippy::disallowed_methods, reason = "transports read the clock and pass the time to the core")]
 impl CachedClock {
-    /// Creates a clock initialized with the current time.
+    /// Creates a clock that caches the Unix time, so that it need not be read for every query, and
+    /// initializes it with the current time.
     pub fn start() -> CachedClock {
         CachedClock { refreshed_at: Instant::now(), unix_secs: read_unix_secs() }
     }
 
-    /// Returns the current time, refreshing the cached wall clock if it is stale.
+    /// Returns the current monotonic time and the Unix time in seconds. The latter is cached, and reread from
+    /// the system clock if it is at least 250 ms old.
     #[inline]
     pub fn now(&mut self) -> QueryTime {
         let instant = Instant::now();

@@ -59,7 +59,8 @@ fn bind_with_retries(
     }
 }
 
-/// Makes one attempt to bind all sockets to the same port. Fails if another process already uses it.
+/// Makes one attempt to bind `udp_count` UDP sockets and `tcp_count` TCP listeners to `address`, all on the
+/// same port. Fails if another process already uses the port. `freebind` allows a nonlocal address.
 fn try_bind_sockets(
     mut address: SocketAddr,
     udp_count: usize,

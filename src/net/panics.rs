@@ -139,8 +139,9 @@ impl SavedPacket {
     pub(crate) const EMPTY: SavedPacket =
         SavedPacket { header: [0; HEADER_LEN], tail: [0; TAIL_LEN], len: 0 };
 
-    /// Saves the header and tail of the `len`-byte packet at the start of `buf`. Returns `None` if the header
-    /// is incomplete, or `buf` is shorter than `TAIL_LEN`.
+    /// Saves the DNS header and the last bytes of the `len`-byte query at the start of `buf` before the
+    /// response overwrites them, so that the query can be logged if the handler panics. Returns `None` if the
+    /// header is incomplete, or `buf` is shorter than `TAIL_LEN`.
     #[inline]
     pub(crate) fn capture(buf: &[u8], len: usize) -> Option<SavedPacket> {
         let header = *buf.first_chunk()?;

@@ -25,8 +25,9 @@ pub(super) struct RequestClient {
 }
 
 impl RequestClient {
-    /// Determines the client from the connection, and from the forwarding headers if the peer is a trusted
-    /// proxy.
+    /// Determines the IP address of an HTTP request's client, and whether that address can be trusted for
+    /// access control. It is the connection's peer, or the address in the forwarding headers if the peer is a
+    /// trusted proxy.
     pub(super) fn from_headers(context: &HttpConnectionContext, headers: &HeaderMap) -> RequestClient {
         // A cross-site page sends requests from its visitor's address. This server hosts no pages.
         let is_from_web_page = headers.contains_key(header::ORIGIN)
@@ -58,7 +59,8 @@ impl RequestClient {
         RequestClient { endpoints: client_endpoints, is_address_trusted, is_identified: true }
     }
 
-    /// Logs a one-time warning if the request came through a proxy that did not report the client.
+    /// Logs a one-time warning if the HTTP request came through a trusted proxy that did not forward the
+    /// client's IP address, so that its clients are steered by the proxy's address.
     pub(super) fn warn_if_unidentified(&self, config: &HttpListenerConfig) {
         if !self.is_identified && !config.proxy_warning_logged.swap(true, Ordering::Relaxed) {
             let proxy = self.endpoints.peer.ip().to_canonical();

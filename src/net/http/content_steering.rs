@@ -202,7 +202,9 @@ fn is_known_pathway(inventory: &Inventory, id: &str) -> bool {
     Pathway::parse(inventory, id).is_some_and(|pathway| pathway.id(inventory) == id)
 }
 
-/// Parses the query parameter `key` as a Unix time in seconds, as set by `RELOAD-URI`.
+/// Parses the query parameter `key` as a Unix time in seconds. This server puts such parameters into the
+/// `RELOAD-URI` of a Content Steering manifest, which the video player then requests. Returns `None` if it is
+/// missing or invalid.
 fn parse_time_param(request: &HttpRequestInfo, key: &str) -> Option<u64> {
     request.param(key)?.parse().ok()
 }
@@ -238,9 +240,10 @@ fn parse_reported_pathways<'a>(param: impl Fn(&str) -> Option<&'a str>) -> Vec<(
     reports.filter(|(key, _)| !key.is_empty()).take(MAX_REPORTED_PATHWAYS).collect()
 }
 
-/// Builds a Content Steering manifest's `PATHWAY-PRIORITY` (pathway IDs, best first) and `PATHWAY-CLONES`
-/// (copies of the playlist's pathway `base` with each pathway's hostname). Pathways that are out of rotation
-/// get a clone too, because video.js ignores clones added later.
+/// Builds an HLS or DASH Content Steering manifest's `PATHWAY-PRIORITY` (the IDs of the pathways, best first)
+/// and `PATHWAY-CLONES` (copies of the playlist's pathway `base` with each pathway's hostname). A pathway is
+/// a cluster or node that a video player can fetch from. Pathways that are out of rotation get a clone too,
+/// because video.js ignores clones added later.
 fn build_priority_and_clones(
     inventory: &Inventory,
     pathway_set: &PathwayRanking,

@@ -68,7 +68,8 @@ pub(super) fn select_client_subnet(requested: Option<&str>, client_ip: IpAddr) -
     requested.map_or_else(|| Some(default_client_subnet(client_ip)), parse_client_subnet)
 }
 
-/// Parses a prefix, or a bare address, which is truncated by [`default_client_subnet`].
+/// Parses the client subnet in an HTTP DNS request: a CIDR prefix, or a bare address, which
+/// [`default_client_subnet`] truncates as a resolver would. Returns `None` if `text` is invalid.
 fn parse_client_subnet(text: &str) -> Option<Prefix> {
     match text.parse::<IpAddr>() {
         Ok(address) => Some(default_client_subnet(address)),

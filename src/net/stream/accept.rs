@@ -39,7 +39,8 @@ pub enum StreamProtocol {
 }
 
 impl StreamProtocol {
-    /// Returns the networks of trusted proxies, which report their clients' addresses.
+    /// Returns the networks of the proxies that this listener trusts to report their clients' IP addresses.
+    /// There are none for plain DNS over TCP.
     pub(super) fn trusted_proxies(&self) -> &[Prefix] {
         match self {
             StreamProtocol::Tcp => &[],
@@ -49,8 +50,9 @@ impl StreamProtocol {
     }
 }
 
-/// Handles any PROXY header and TLS handshake, then serves `protocol` until the connection closes. Returns
-/// why it closed.
+/// Handles any PROXY protocol header and TLS handshake on an accepted connection, then serves `protocol` (DNS
+/// over TCP or TLS, or HTTP) until the connection closes. Returns why it closed. `slot` is the connection's
+/// entry in the table of open connections.
 pub(super) async fn serve_connection(
     mut socket: TcpStream,
     mut endpoints: ExchangeEndpoints,

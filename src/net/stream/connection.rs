@@ -107,7 +107,8 @@ struct ActiveTransfer {
 }
 
 impl ActiveTransfer {
-    /// Logs a completed transfer to `peer`, and records which serial that secondary now has.
+    /// Logs a completed zone transfer (AXFR or IXFR) to the secondary at `peer`, and records which SOA serial
+    /// that secondary now has.
     #[cold]
     fn record_completion(&self, ExchangeEndpoints { peer, transport, .. }: ExchangeEndpoints) {
         let (peer, ActiveTransfer { transfer, messages_sent: messages, bytes_sent: octets, .. }) =
@@ -318,8 +319,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> DnsConnection<S> {
         if self.is_eof { Poll::Pending } else { self.poll_read_and_respond(cx) }
     }
 
-    /// Reads once, answers the complete queries, and writes once. This all happens within one poll, because
-    /// all connections of a thread share one [`ThreadResponder`].
+    /// Reads once from the client's stream, answers the complete DNS queries received, and writes the
+    /// responses once. This all happens within one poll, because all connections of a thread share the
+    /// buffers of one [`ThreadResponder`].
     fn poll_read_and_respond(&mut self, cx: &mut Context) -> Poll<io::Result<IoEvent>> {
         let responder = Rc::clone(&self.responder);
         let responder = &mut *responder.borrow_mut();
@@ -344,8 +346,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> DnsConnection<S> {
         Poll::Ready(Ok(IoEvent::InputProcessed { made_progress, has_more }))
     }
 
-    /// Answers the queries in the responder's first `input_len` input bytes, stopping once the output should
-    /// be flushed. Returns the number of bytes consumed and written.
+    /// Answers the length-prefixed DNS queries in the first `input_len` bytes of `responder`'s input buffer,
+    /// appending the responses to its output buffer until that is full enough to be flushed. Returns the
+    /// number of input bytes consumed and of output bytes written.
     fn answer_buffered_queries(
         &mut self,
         responder: &mut ThreadResponder,
@@ -417,7 +420,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> DnsConnection<S> {
         Some(HEADER_LEN)
     }
 
-    /// Sends the next message of the first queued transfer, buffering whatever cannot be written immediately.
+    /// Sends the next DNS message of the first queued zone transfer, buffering whatever cannot be written
+    /// immediately.
     fn send_next_transfer_message(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         let Some(active) = self.transfers.front_mut() else { return Ok(()) };
         let transfer = &mut active.transfer;

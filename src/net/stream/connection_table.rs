@@ -83,13 +83,14 @@ impl ConnectionTable {
         }
     }
 
-    /// Removes all connections and returns their tasks.
+    /// Empties the table of open client connections, and returns the handles of the tasks that serve them.
     pub(super) fn take_all_tasks(&mut self) -> Vec<JoinHandle<()>> {
         (self.by_client, self.by_activity) = Default::default();
         self.entries.drain().map(|(_, entry)| entry.task).collect()
     }
 
-    /// Adds a connection, and indexes it by client and by activity.
+    /// Adds an open client connection under `id`, and indexes it by client address and by time of last
+    /// activity, so that the longest-idle connection can be found for eviction.
     fn insert(&mut self, id: u64, entry: ConnectionEntry) {
         self.by_client.entry(entry.client).or_default().insert(id);
         self.by_activity.insert((entry.indexed_at, id));
@@ -137,7 +138,8 @@ pub(super) fn spawn_connection<F>(
 }
 
 impl ConnectionSlot {
-    /// Returns the connection event counters of this thread.
+    /// Returns this thread's counters of connection events, such as connections accepted, evicted or closed
+    /// for being idle.
     pub(super) fn event_counters(&self) -> &[Counter; ConnectionEvent::LEN] {
         &self.counters.events
     }

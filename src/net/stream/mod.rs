@@ -93,6 +93,7 @@ impl ConnectionEvent {
 impl<T> std::ops::Index<ConnectionEvent> for [T; ConnectionEvent::LEN] {
     type Output = T;
 
+    /// Returns the array element, such as a counter, that belongs to this kind of connection event.
     #[inline]
     fn index(&self, event: ConnectionEvent) -> &T {
         &self[event as usize]

@@ -48,7 +48,8 @@ impl ThreadResponder {
         }
     }
 
-    /// Returns the [`HandlerContext`] that all transports share.
+    /// Returns the state that all transports share for answering queries, such as the current snapshot of the
+    /// served data and the queue for deferred queries.
     pub(crate) fn handler_context(&self) -> &HandlerContext {
         &self.handler
     }

@@ -79,8 +79,9 @@ pub(super) struct MmsgBatch<const BUFFER: usize> {
 }
 
 impl<const BUFFER: usize> MmsgBatch<BUFFER> {
-    /// Creates a batch for a socket bound to `local`. With a wildcard address, responses are sent from the
-    /// address that was queried.
+    /// Allocates the buffers and headers for receiving and sending a batch of datagrams with `recvmmsg` and
+    /// `sendmmsg` on a socket bound to `local`. With a wildcard address, responses are sent from the address
+    /// that was queried.
     pub(super) fn new(local: SocketAddr) -> MmsgBatch<BUFFER> {
         let memory = Box::into_raw(Box::<BatchMemory<BUFFER>>::new_uninit()).cast::<BatchMemory<BUFFER>>();
         let is_ipv4 = local.is_ipv4();
@@ -147,7 +148,8 @@ impl<const BUFFER: usize> MmsgBatch<BUFFER> {
         Ok(self.received)
     }
 
-    /// Sends all committed responses, skipping and counting those that the kernel rejects.
+    /// Sends the batch's finished DNS responses with `sendmmsg`, without blocking. Skips those that the
+    /// kernel rejects, and counts them in `counters`.
     pub(super) fn send_responses(&mut self, socket: &UdpSocket, counters: &QueryCounters) {
         if self.control_len > 0 {
             self.clear_interfaces();
@@ -179,7 +181,8 @@ impl<const BUFFER: usize> MmsgBatch<BUFFER> {
         }
     }
 
-    /// Returns the sender of datagram `index`, or `None` if it must not get a response.
+    /// Returns the source address and port of received datagram `index`, or `None` if it must not get a
+    /// response because the source port is 0 or equals our own.
     fn peer_address(&self, index: usize) -> Option<SocketAddr> {
         assert!(index < self.received);
         // SAFETY: as in `query_mut`; the socket's family determines which sockaddr the kernel wrote.
@@ -234,7 +237,7 @@ impl<const BUFFER: usize> MmsgBatch<BUFFER> {
 
 impl<const BUFFER: usize> DatagramBatch for MmsgBatch<BUFFER> {
     /// Returns the sender, length and whole buffer of received datagram `index`. Returns `None` if the
-    /// datagram was truncated, or its sender must not get a response.
+    /// datagram was truncated, or must not get a response because the source port is 0 or equals our own.
     #[inline]
     fn query_mut(&mut self, index: usize) -> Option<(IpAddr, usize, &mut [u8])> {
         assert!(index < self.received);
@@ -276,8 +279,8 @@ impl<const BUFFER: usize> DatagramBatch for MmsgBatch<BUFFER> {
         buffer.0[..bytes.len()].copy_from_slice(bytes);
     }
 
-    /// Returns the client and server addresses of received datagram `index`, or `None` if its sender must not
-    /// get a response.
+    /// Returns the client and server addresses of received datagram `index`, or `None` if it must not get a
+    /// response because the source port is 0 or equals our own.
     fn endpoints(&self, index: usize) -> Option<ExchangeEndpoints> {
         let peer = self.peer_address(index)?;
         // SAFETY: the kernel filled this header and wrote `msg_controllen` bytes of control data, or none if

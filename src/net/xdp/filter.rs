@@ -20,8 +20,8 @@ pub(super) const MAX_REDIRECTED_LEN: usize = 1280;
 /// The length of a [`destination_key`] in bytes.
 pub(super) const KEY_LEN: usize = 20;
 
-/// Encodes `address` as a key of the destination map: the IP address padded to 16 bytes, the port, and the
-/// EtherType.
+/// Encodes `address` as a key of the BPF map that lists the addresses whose packets the XDP program redirects
+/// to this server: the IP address padded to 16 bytes, the port, and the EtherType.
 pub(super) fn destination_key(address: SocketAddr) -> [u8; KEY_LEN] {
     let mut key = [0; KEY_LEN];
     match address.ip() {
@@ -139,8 +139,8 @@ struct BpfAssembler {
 struct PendingJump(usize);
 
 impl BpfAssembler {
-    /// Emits code that passes frames that are too long or not addressed to `mac` to the kernel, and skips the
-    /// VLAN tags of the rest.
+    /// Emits eBPF code that leaves a frame to the kernel's network stack if it is too long or not addressed
+    /// to `mac`. For all other frames, the code advances past any VLAN tags.
     fn emit_ethernet_checks(&mut self, mac: [u8; 6]) {
         self.emit(LOAD | U32, FRAME, CONTEXT, DATA, 0);
         self.emit(LOAD | U32, FRAME_END, CONTEXT, DATA_END, 0);
@@ -199,7 +199,8 @@ impl BpfAssembler {
         self.emit_pass_if(condition, VALUE, FRAME_END, 0);
     }
 
-    /// Emits code that passes the frame to the kernel unless its field of `size` at `offset` equals `value`.
+    /// Emits eBPF code that leaves the frame to the kernel's network stack unless its field at `offset`
+    /// equals `value`. `size` is the eBPF size modifier for the field's width.
     fn emit_field_check(&mut self, size: u8, offset: i16, value: i32) {
         self.emit(LOAD | size, VALUE, FRAME, offset, 0);
         self.emit_pass_if(JNE_IMM, VALUE, 0, value);
@@ -212,7 +213,8 @@ impl BpfAssembler {
         self.emit(STORE | size, STACK, VALUE, KEY_OFFSET + key_offset, 0);
     }
 
-    /// Emits code that loads `map` as the first argument of the next call.
+    /// Emits eBPF code that loads the BPF map `map` into register R1, as the first argument of the next
+    /// helper call.
     fn emit_load_map(&mut self, map: BorrowedFd<'_>) {
         self.emit(LOAD_IMM64, R1, PSEUDO_MAP_FD, 0, map.as_raw_fd());
         self.emit(0, 0, 0, 0, 0);

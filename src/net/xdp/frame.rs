@@ -54,8 +54,9 @@ pub struct UdpFrame {
 }
 
 impl UdpFrame {
-    /// Parses an Ethernet frame. Returns `None` unless it holds a complete UDP datagram in a plain IP packet,
-    /// with valid checksums and a possible source address.
+    /// Parses the headers of an Ethernet frame received through XDP. Returns `None` unless it holds a
+    /// complete UDP datagram in an unfragmented IP packet without options or extension headers, with valid
+    /// checksums and a source address that is valid on a network (not multicast or loopback, for example).
     #[inline]
     pub fn parse(frame: &[u8]) -> Option<UdpFrame> {
         let mut ip_offset = ETHERNET_HEADER_LEN;

@@ -113,11 +113,11 @@ impl XdpQueue {
         }
     }
 
-    /// Answers queries until shutdown or until the filter is detached. Fails if the interface goes away.
-    /// Blocks, so run it on its own thread.
+    /// Answers the queries on this XDP receive queue until shutdown or until the XDP program is detached.
+    /// Fails if the interface goes away. Blocks, so run it on its own thread.
     ///
     /// `listeners` must not be empty. `max_message_len` is the maximum response length in bytes, and `seed`
-    /// is a random seed for IPv4 identifications.
+    /// is a random seed for the ID field of IPv4 headers.
     pub fn serve(
         mut self,
         mut listeners: Vec<XdpListener>,

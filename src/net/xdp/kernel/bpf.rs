@@ -93,6 +93,7 @@ impl<const KEY: usize> BpfMap<KEY> {
 }
 
 impl<const KEY: usize> AsFd for BpfMap<KEY> {
+    /// Borrows the file descriptor of the BPF map.
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.0.as_fd()
     }
