@@ -107,8 +107,8 @@ impl Server {
         format_status_line(&self.snapshot_cell().load(), &self.handle.context.stats)
     }
 
-    /// Stops the server gracefully: stops accepting connections, sends in-flight responses, and persists
-    /// verdicts.
+    /// Stops the server gracefully: stops accepting connections, sends in-flight responses, and saves the
+    /// nodes' health status for the next run.
     pub fn stop(self) {
         self.stop.store(true, Ordering::Relaxed);
         let _ = self.shutdown_tx.send(true);

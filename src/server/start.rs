@@ -99,8 +99,8 @@ pub fn start_server(initial: InitialConfig, loader: &ConfigLoadFn) -> Result<Ser
     start_with_early_server(None, initial, loader)
 }
 
-/// Like [`start_server`], but takes over the sockets and DNS threads of a [`EarlyServer`], if one was
-/// started.
+/// Starts serving the configuration `initial`, like [`start_server`]. Takes over the sockets and DNS threads
+/// of the [`EarlyServer`], which answers for static names during a slow initial load, if one was started.
 pub fn start_with_early_server(
     early_server: Option<EarlyServer>,
     initial: InitialConfig,
@@ -310,8 +310,8 @@ fn open_state_dir(state_dir: &Path, stats: &Arc<ServerStats>) -> (Arc<StateWrite
     (Arc::new(state_writer), Arc::new(last_good_writer))
 }
 
-/// Adds stored state to a loaded configuration: DNSSEC keys, the serials that secondaries have seen, and the
-/// DNS cookie secret.
+/// Adds state from the state directory to a loaded configuration: DNSSEC keys, the serials that secondaries
+/// have seen, and the DNS cookie secret. Returns the objects that manage these three.
 fn apply_stored_state(
     loaded: &mut LoadedConfig,
     state_writer: &Arc<StateWriter>,
@@ -469,8 +469,8 @@ fn restore_publisher(
     (publisher, wall_clock)
 }
 
-/// Emits the start event, and a rejection event if the last good configuration is used instead of the files
-/// on disk.
+/// Adds a start event that lists `listeners` to the server's event stream. If `is_accepted` is false, also
+/// reports that the configuration on disk was rejected and the last good one is used instead.
 fn emit_start_events(snapshot_cell: &SnapshotCell, stats: &ServerStats, listeners: &str, is_accepted: bool) {
     let version = &snapshot_cell.load().plan.settings.version;
     let started = format!("{version} started: {listeners}");

@@ -74,7 +74,8 @@ impl std::fmt::Debug for StateWriter {
 }
 
 impl StateWriter {
-    /// Starts the writer thread through `spawn`, which chooses its name and priority.
+    /// Starts the background thread that writes state files, through `spawn`, which chooses the thread's name
+    /// and priority.
     pub(crate) fn start(
         stats: &Arc<ServerStats>,
         spawn: impl FnOnce(Box<dyn FnOnce() + Send>) -> Option<JoinHandle<()>>,
@@ -85,7 +86,8 @@ impl StateWriter {
         StateWriter { queue, thread: Mutex::new(thread) }
     }
 
-    /// Queues a write of `file`, replacing any older content that is still pending.
+    /// Queues `write`, a closure that saves the state file `file`, to run on the background writer thread. It
+    /// replaces any older write of that file that is still pending.
     pub(crate) fn enqueue(
         &self,
         file: &'static str,
@@ -94,7 +96,8 @@ impl StateWriter {
         self.push_write(file, Box::new(write), None);
     }
 
-    /// Queues a write of `file`, and calls `callback` with the result of the first attempt.
+    /// Queues `write`, a closure that saves the state file `file`, on the background writer thread, and calls
+    /// `callback` with the result of the first attempt.
     pub(crate) fn enqueue_with_callback(
         &self,
         file: &'static str,
@@ -104,7 +107,8 @@ impl StateWriter {
         self.push_write(file, Box::new(write), Some(Box::new(callback)));
     }
 
-    /// Queues a write of `file` and blocks until the first attempt completes.
+    /// Queues `write`, a closure that saves the state file `file`, on the background writer thread, and
+    /// blocks until the first attempt completes.
     ///
     /// # Errors
     /// Returns the error of the first attempt. The write is still retried.
@@ -162,7 +166,8 @@ impl Drop for WriterExitGuard<'_> {
     }
 }
 
-/// Writes pending files and retries failed writes with backoff, until shutdown.
+/// Runs the state file writer thread: performs the writes in `queue` and retries failed ones with backoff,
+/// until shutdown.
 fn run_writer(queue: &WriteQueue, stats: &ServerStats) {
     let _exit_guard = WriterExitGuard(queue);
     let mut state = queue.lock();

@@ -87,7 +87,8 @@ impl AuditLog {
                 .await;
     }
 
-    /// Records an operator's change request. Returns `result` unchanged.
+    /// Records in the audit log an operator's change request and its `result`, under the name `action`.
+    /// `audit` says who sent it and with what parameters. Returns `result` unchanged.
     pub(crate) async fn record_change(
         self: &Arc<AuditLog>,
         action: &'static str,
@@ -134,8 +135,9 @@ impl AuditLog {
         entries.map_err(|error| AdminError::storage(format!("cannot read the audit log: {error}")))
     }
 
-    /// Runs a reload initiated by the server itself, waits for the result, and records it with `cause` as its
-    /// origin. Returns `None` if the server is shutting down.
+    /// Runs a configuration reload initiated by the server itself, waits for the result, and records it in
+    /// the audit log with `cause` (such as `files`) as the trigger. Returns `None` if the server is shutting
+    /// down.
     pub(crate) fn reload_and_record(&self, requests: &PublisherSender, cause: &str) -> Option<()> {
         let result = requests.try_call_blocking(|reply| {
             PublisherRequest::reload_from_disk(OperatorConfirmation::Unconfirmed, reply)

@@ -107,7 +107,8 @@ impl AlertInputs {
         }
     }
 
-    /// Records that a destructive reload is waiting for operator confirmation.
+    /// Returns these alerting inputs, updated to report that a reload is waiting for operator confirmation
+    /// because it removes many services or addresses (`removals`).
     pub(crate) fn with_pending_removals(self, removals: LargeRemoval) -> AlertInputs {
         let since = self.pending_removals.as_ref().map_or(removals.since, |previous| previous.since);
         AlertInputs {
@@ -317,7 +318,7 @@ fn collect_server_conditions(
     conditions
 }
 
-/// Logs a notification and adds it to the event stream.
+/// Logs that an alert has fired, is still firing or has resolved, and adds this to the server's event stream.
 fn log_notification(notification: &Notification, stats: &ServerStats) {
     let (summary, group, kind) = (&notification.summary, &notification.group.name, notification.kind.name());
     let details = json!({
@@ -375,7 +376,8 @@ struct AlertStatePersister {
 }
 
 impl AlertStatePersister {
-    /// Queues a write of `current` to the state directory, unless it equals the previous state.
+    /// Queues a write of the alert state `current` to the state directory, so that it survives a restart,
+    /// unless it equals the previous state.
     fn persist_if_changed(&mut self, current: StoredAlerts) {
         if current == *self.last {
             return;

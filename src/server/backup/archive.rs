@@ -81,7 +81,8 @@ pub(super) struct ManifestEntry {
 }
 
 impl BackupManifest {
-    /// Creates a manifest in the current format version, with no files and no commit.
+    /// Creates a backup archive's manifest in the current format version, with no files and no git commit.
+    /// `made_by` names the program and its version, and `config` is the path of steerdns.toml.
     pub(super) fn new(made_by: &str, config: String, made_unix_ms: u64) -> BackupManifest {
         BackupManifest {
             steerdns_backup: FORMAT_VERSION,

@@ -39,8 +39,8 @@ impl EntryPath {
         Some(entry_path)
     }
 
-    /// Returns whether [`EntryPath::parse`] accepts this path's name, which is required to restore the
-    /// backup.
+    /// Returns whether this path within a backup archive is well formed and safe, so that
+    /// [`EntryPath::parse`] reads it back unchanged. The backup could not be restored otherwise.
     pub(super) fn is_valid(&self) -> bool {
         EntryPath::parse(&self.to_string()).as_ref() == Some(self)
     }

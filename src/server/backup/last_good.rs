@@ -236,7 +236,8 @@ pub(crate) fn with_last_good_data<T>(
 }
 
 impl LastGoodConfig {
-    /// Returns the archived content of the file whose local path is `path`.
+    /// Returns the content that the file at `path` had in the last good configuration, or `None` if the saved
+    /// copy lacks it or cannot be read.
     fn read_file(&self, path: &Path) -> Option<Vec<u8>> {
         let index = self.paths.iter().position(|known| *known == normalize_path(path))?;
         self.archive.read_file(index).ok()

@@ -101,8 +101,9 @@ fn tls_file_paths(server: &ServerConfig) -> Vec<PathBuf> {
         .map_or_else(Vec::new, |tls| [&tls.certificate, &tls.key].map(|path| normalize_path(path)).into())
 }
 
-/// Returns the destination of each file, and whether any of `tls_paths` is outside the allowed directories.
-/// In that case the restore skips the TLS files instead of failing.
+/// Returns the path to which each file in the backup `archive` is restored, and whether any of `tls_paths`
+/// (the certificate and key) is outside the allowed directories. In that case the restore skips the TLS files
+/// instead of failing.
 ///
 /// Hidden files must be inside `allowed_dirs`, because the configuration may be in a home directory, where
 /// `.ssh` or `.profile` would give an attacker control.
@@ -146,7 +147,8 @@ fn is_hidden(path: &Path) -> bool {
     path.iter().any(|part| part.as_encoded_bytes().starts_with(b"."))
 }
 
-/// Loads the configuration from the archive the way a server will after the restore.
+/// Loads the configuration from the backup `archive` the way a server will after the restore. `paths` has the
+/// destination of each archived file, and `tree` is the git working copy, if any.
 ///
 /// Fails if the configuration is invalid, or if the archive has a file that is neither referenced by it nor a
 /// known state file.
@@ -325,7 +327,8 @@ impl RestorePlan {
     }
 
     /// Returns the existing files that conflict with the restore: those at the destination paths, and others
-    /// that a server would read as zones or state.
+    /// that a server would read as zones or state. `replace` says whether existing files are replaced, which
+    /// affects whether the TLS certificate and key are skipped.
     fn find_conflicts(&self, replace: bool) -> io::Result<BTreeSet<PathBuf>> {
         let skipped = self.skipped_tls_files(replace);
         let restored = self.paths.iter().filter(|path| !skipped.contains(&&***path));
@@ -347,7 +350,9 @@ impl RestorePlan {
         Ok(conflicts)
     }
 
-    /// Writes a temporary file next to each destination, and appends `audit_entry` to the audit log.
+    /// Writes each file of the backup to a temporary file next to its destination, and appends `audit_entry`
+    /// to the restored audit log. `replace` affects whether the TLS certificate and key are skipped. Records
+    /// the new paths in `created`, for cleanup after a failure.
     fn write_temp_files(
         &self,
         replace: bool,

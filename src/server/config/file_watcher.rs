@@ -30,8 +30,9 @@ pub(crate) struct WatchedFiles {
     pub(crate) config: Arc<ServerConfig>,
 }
 
-/// Starts the watcher thread with the files loaded at startup. Send the files of each later load from disk
-/// through the returned sender, before replying to that reload.
+/// Starts the thread that triggers a reload when configuration files change, initially watching those loaded
+/// at startup. Send the files of each later load from disk through the returned sender, before replying to
+/// that reload.
 pub(crate) fn start_file_watcher(
     initial: WatchedFiles,
     requests: &PublisherSender,
@@ -44,7 +45,8 @@ pub(crate) fn start_file_watcher(
     Ok(sender)
 }
 
-/// Polls for changed files and triggers reloads until shutdown.
+/// Polls the configuration files in `watched` for changes and triggers reloads, until shutdown. `loads`
+/// delivers the new set of files to watch after each load.
 fn watch_files(
     mut watched: WatchedFiles,
     loads: &std_mpsc::Receiver<WatchedFiles>,

@@ -140,7 +140,8 @@ impl From<GitError> for CommitError {
     }
 }
 
-/// Classifies a git failure for the operator's request that caused it.
+/// Returns the kind of admin API error (conflict, unavailable or internal) to report when an operator's
+/// request fails with this git error.
 pub(super) fn git_error_kind(error: &GitError) -> AdminErrorKind {
     match error {
         GitError::Exited { .. } | GitError::InvalidCommitId(_) | GitError::UnverifiedSignature(_) => {
@@ -199,7 +200,8 @@ impl GitSync {
         (GitSyncHandle { commands, interrupt, poll_pending }, receiver)
     }
 
-    /// Polls the repository and executes commands until shutdown.
+    /// Runs the git sync thread until shutdown: polls the configuration's repository for new commits, and
+    /// executes `commands` such as rollbacks.
     pub(crate) fn run(mut self, commands: &std_mpsc::Receiver<GitSyncCommand>) {
         let GitSyncState { good_commits: good, active_commit: active, pin, .. } = &self.status;
         if pin.is_none() && !good.contains(active) {
@@ -288,8 +290,8 @@ impl GitSync {
         let _ = self.advance_to(&newest);
     }
 
-    /// Describes the result of the last fetch for an operator. Returns `Err` if the newest commit was
-    /// rejected.
+    /// Describes the result of the last git fetch for an operator: which commit is active or pinned, or why
+    /// the fetch failed. Returns `Err` if the newest commit was rejected.
     fn describe_status(&self) -> Result<String, AdminError> {
         let GitSyncState { active_commit: active, fetch_failure, rejected, pin, .. } = &self.status;
         let active_id = short_commit_id(active);
@@ -465,7 +467,8 @@ impl GitSync {
         })
     }
 
-    /// Copies the current sync status into the server stats.
+    /// Copies the git sync status (such as the active commit and any fetch error) into the server stats,
+    /// where `/status` and the metrics read it.
     fn publish_status(&self) {
         self.stats.set_repository_state(self.status.clone());
     }
@@ -491,8 +494,8 @@ impl GitSync {
     }
 }
 
-/// Checks that `newest` may replace the `active` commit. If signatures are required, it must descend from the
-/// active commit, which prevents replay of an old signed commit.
+/// Checks that the git commit `newest` may replace `active` as the source of the configuration. If signatures
+/// are required, it must descend from the active commit, which prevents replay of an old signed commit.
 pub(crate) fn check_ancestry(
     mirror: &GitMirror,
     newest: &str,

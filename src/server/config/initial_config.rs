@@ -46,7 +46,8 @@ pub struct InitialConfig {
 }
 
 impl InitialConfig {
-    /// Uses the configuration as loaded from disk, without any fallback.
+    /// Creates the startup configuration from the result of loading the files on disk, without falling back
+    /// to the last good configuration.
     ///
     /// # Errors
     /// Returns all errors in the configuration.
@@ -68,7 +69,8 @@ fn diagnostics_to_error(diagnostics: &[Diagnostic]) -> StartError {
     StartError(render::render_diagnostics(diagnostics, render::DiagnosticFormat::Full))
 }
 
-/// Loads the startup configuration, or a fallback if it is unusable.
+/// Loads the configuration at startup. If it is invalid or has an unconfirmed destructive change, falls back
+/// to the last good configuration, or for an invalid one to another git commit.
 ///
 /// # Errors
 /// If no configuration can be served, returns the errors in the files on disk, or why the repository provided
@@ -263,8 +265,9 @@ fn fall_back_to_other_commit(config_path: &Path, loader: &ConfigLoadFn) -> bool 
     })
 }
 
-/// Fetches the repository and activates the pinned commit, or else the newest one, provided that it may
-/// succeed `active`. See [`check_ancestry`].
+/// Fetches the configuration's git repository and activates the commit that a rollback pinned (`pin`), or
+/// else the newest one. If signatures are required, it must descend from the `active` commit; see
+/// [`check_ancestry`].
 ///
 /// # Errors
 /// Returns a message, or all errors in the commit's configuration.
@@ -283,7 +286,8 @@ fn fetch_and_activate(
     activate_commit(mirror, &id, loader, limit)
 }
 
-/// Activates a commit if its signature is valid and its configuration loads.
+/// Checks out the git commit `id` and makes it the active configuration, if its signature is valid and its
+/// configuration loads.
 ///
 /// # Errors
 /// Returns a message, or all errors in the commit's configuration.

@@ -71,8 +71,9 @@ pub(crate) fn spawn_post_load_work(
     }
 }
 
-/// Saves the compiled routing maps for the next start, and verifies that the GeoIP databases they came from
-/// are unchanged. Logs a failed write, and reloads if a database has changed unnoticed.
+/// Saves the compiled routing maps (from client network to preferred clusters) for the next start, and
+/// verifies that the GeoIP databases they came from are unchanged. Logs a failed write, and reloads if a
+/// database has changed unnoticed.
 fn run_map_maintenance(work: MapCacheUpdate, requests: &PublisherSender, audit_log: &AuditLog) {
     match work.run() {
         Ok(()) => {}

@@ -381,8 +381,9 @@ fn load_last_good(config: &ServerConfig) -> TrackedLoad {
     TrackedLoad { result: loaded, stamps: FileStamps::default() }
 }
 
-/// Returns the details for the `ReloadHeld` alert after `steerdns reload --last-good` has set aside the files
-/// on disk: the services or addresses that those files removed, if known, or else a generic message.
+/// Returns the details for the `ReloadHeld` alert, which reports that the configuration on disk is not being
+/// served, after `steerdns reload --last-good` has restored the last good one instead. These are the services
+/// or addresses that the files on disk removed, if known, or else a generic message.
 fn removals_after_restore(inputs: &AlertInputs) -> LargeRemoval {
     let previous = inputs.applied_removals.as_ref().or(inputs.pending_removals.as_ref()).cloned();
     let message = "an operator restored the last known good configuration".into();
@@ -403,7 +404,8 @@ struct ReloadRemovals<'l> {
     destructive: Option<&'l LargeRemoval>,
 }
 
-/// Logs a successful reload and what it changes. Returns the reply for the operator.
+/// Logs a successful reload and what it changes, such as added or removed zones, and returns that text as the
+/// reply for the operator. `startup_config` is used to list the changed settings that require a restart.
 fn report_reload(
     loaded: &LoadedConfig,
     old_plan: &Plan,
@@ -476,7 +478,8 @@ fn report_reload(
     message
 }
 
-/// Returns the zones that are in `plan` but not in `other`, in configuration order.
+/// Returns the zones that the compiled configuration `plan` serves but `other` does not, in configuration
+/// order.
 fn zones_only_in(plan: &Plan, other: &Plan) -> Vec<String> {
     let zones = plan.served_zones.iter().filter(|zone| !other.apexes.contains_key(&zone.origin));
     zones.map(|zone| zone.origin.to_string()).collect()
@@ -492,7 +495,8 @@ fn rejection_error(message: String, diagnostics: &[Diagnostic]) -> ReloadError {
     ReloadError { error, first_error, other_errors: others.len() }
 }
 
-/// Logs why a reload was rejected. Returns the reply for the operator.
+/// Logs why a configuration reload was rejected, counts it, and adds it to the event stream. Returns the
+/// rendered `diagnostics` as the reply for the operator.
 fn report_rejected(diagnostics: &[Diagnostic], stats: &ServerStats) -> String {
     stats.record_reload(false, Instant::now());
     let diagnostics = render::render_diagnostics(diagnostics, render::DiagnosticFormat::Short);

@@ -112,7 +112,8 @@ impl KeyManager {
         if errors.is_empty() { Ok(()) } else { Err(errors) }
     }
 
-    /// Clears the key cache if any key file has changed.
+    /// Clears the in-memory cache of DNSSEC keys if any key file in the state directory has changed, so that
+    /// the keys are read again.
     fn refresh_cache(&self) -> Result<(), String> {
         let (files, mut cache) = (list_key_files(&self.state_dir)?, lock_ignore_poison(&self.cache));
         if cache.files != files {
@@ -227,8 +228,8 @@ impl KeyManager {
             .ok_or_else(|| "no key is currently active".into())
     }
 
-    /// Records how far the system clock may be behind, so that new signatures stay valid for that much
-    /// longer.
+    /// Records how far the system clock is behind the timestamps of files that previous runs wrote, so that
+    /// new DNSSEC signatures stay valid for that much longer.
     pub(crate) fn update_clock_skew(&self, stats: &ServerStats) {
         self.signatures.set_clock_lag(stats.clock_monitor().lag_behind_files(Instant::now(), unix_now()));
     }

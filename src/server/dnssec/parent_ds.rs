@@ -98,7 +98,8 @@ impl ParentDsTracker {
         lock_ignore_poison(&self.responses).get(origin).map(|(_, parent)| Arc::clone(parent))
     }
 
-    /// Returns whether validators may have DS records for the zone.
+    /// Returns whether validating resolvers may still see DS records for the zone `origin`, because its
+    /// parent publishes them or removed ones may still be cached.
     pub(crate) fn may_have_ds(&self, origin: &Name) -> bool {
         let is_published = lock_ignore_poison(&self.responses)
             .get(origin)
@@ -226,8 +227,8 @@ impl ParentDsTracker {
         }
     }
 
-    /// Spawns a DS query for each signed zone that is due. Parents that a rollover is waiting on are queried
-    /// more often.
+    /// Spawns a DS query to the parent of each signed zone that is due for one, according to the Unix times
+    /// in `last_queried`. Parents that a key rollover is waiting on are queried more often.
     pub(crate) fn spawn_due_queries(
         self: &Arc<ParentDsTracker>,
         snapshot: &Snapshot,

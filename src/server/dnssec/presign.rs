@@ -131,7 +131,8 @@ fn presign_snapshot(snapshot: &Snapshot, routes: &[usize], is_outdated: &dyn Fn(
     }
 }
 
-/// Signs an RRset, or re-signs it if due. An RNG failure is ignored here, because the slow path reports it.
+/// Signs an RRset ahead of queries and caches the signature, or re-signs it if due. An RNG failure is ignored
+/// here, because it is reported when a query needs the signature.
 fn presign_rrset(
     snapshot: &Snapshot,
     signer: &ZoneSigner,

@@ -45,8 +45,8 @@ pub(super) struct UpdateAuditor {
 struct RejectionLogLimiter(BTreeMap<String, (Instant, u64)>);
 
 impl RejectionLogLimiter {
-    /// Counts a rejection under `key`. Returns 0 if it should not be logged, or else the number of rejections
-    /// since the last logged one, including this one.
+    /// Counts a rejected change to dynamic records under the rate limiting key `key`. Returns 0 if it should
+    /// not be logged, or else the number of rejections since the last logged one, including this one.
     fn count_rejection(&mut self, key: &str, now: Instant) -> u64 {
         if self.0.len() >= MAX_TRACKED_REJECTIONS {
             self.0.retain(|_, (logged_at, _)| now.saturating_duration_since(*logged_at) < LOG_INTERVAL);
@@ -77,7 +77,8 @@ impl UpdateAuditor {
         }
     }
 
-    /// Logs and audits a change to the RRsets in `changed`. Does nothing if there are none.
+    /// Writes a change to the dynamic RRsets in `changed`, requested by `actor`, to the log and the audit
+    /// log. Audit entries for DNS UPDATEs are rate limited. Does nothing if `changed` is empty.
     pub(super) async fn audit_change(
         self: &Arc<UpdateAuditor>,
         action: &'static str,
@@ -221,7 +222,8 @@ fn format_write(RrsetWrite { key: subject, rdatas, .. }: &RrsetWrite) -> String 
     }
 }
 
-/// Returns the noun that log messages use for an audit log action.
+/// Returns the phrase that log messages use for the audit log action of a change to dynamic records, such as
+/// "record deletion" for `records`.
 pub(super) fn describe_action(action: &str) -> &'static str {
     match action {
         "challenge" => "ACME challenge update",
@@ -230,7 +232,8 @@ pub(super) fn describe_action(action: &str) -> &'static str {
     }
 }
 
-/// Logs a change, or its rejection if `done` is false. ACME challenges have their own log target.
+/// Logs a change to dynamic records and who requested it, or its rejection if `done` is false. ACME
+/// challenges have their own log target.
 fn log_change(
     action: &str,
     done: bool,

@@ -20,8 +20,8 @@ const ACCEPT_TIMEOUT: Duration = Duration::from_secs(7);
 const MAX_UPDATE_DELAY: Duration = Duration::from_secs(8);
 
 /// Tracks whether this server is still waiting for dynamic records from its fleet peers, as after a start or
-/// partition, and informs the publisher whenever that changes, until shutdown. `peer_count` is the number of
-/// addresses in the `peers` setting.
+/// partition, and updates the serving state whenever that changes, until shutdown. `peer_count` is the number
+/// of addresses in the `peers` setting.
 pub(crate) async fn monitor_sync(shared: ServerContext, fleet: FleetHandle, peer_count: usize) {
     let mut catch_up = CatchUpState::new(if peer_count == 0 { ACCEPT_TIMEOUT } else { DIAL_TIMEOUT });
     let (started_at, mut was_waiting) = (Instant::now(), shared.snapshot_cell.load().dynamic.is_catching_up);

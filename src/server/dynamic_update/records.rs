@@ -32,7 +32,8 @@ pub struct RecordFilter {
 }
 
 impl RecordFilter {
-    /// Validates the parameters of a request. An empty parameter matches everything.
+    /// Builds a filter for dynamic records from the parameters of an admin request: name, type, data and who
+    /// added the record. An empty parameter matches everything.
     ///
     /// # Errors
     /// A parameter is invalid. The message names it.

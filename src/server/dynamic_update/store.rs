@@ -37,8 +37,9 @@ pub(crate) struct ReplicationPolicy {
 }
 
 impl Default for ReplicationPolicy {
-    /// Returns the policy that replicates changes record by record, and does not assume that the local
-    /// journal has all of the peers' changes yet.
+    /// Returns the policy that replicates changes to dynamic records one record at a time (rather than by
+    /// whole RRsets), and does not assume that this server has already received all of its fleet peers'
+    /// changes.
     fn default() -> ReplicationPolicy {
         ReplicationPolicy { rules: MergeRules::ObservedRemove, has_all_dots: false }
     }
@@ -296,8 +297,9 @@ fn has_audited_update(directory: &Path) -> bool {
     audit.iter().any(|entry| entry["what"] == "update" && entry["done"] == true)
 }
 
-/// Imports the ACME challenges stored by releases without a journal, and returns whether any were new. Their
-/// clock is 0, so every other write supersedes them.
+/// Imports into `journal`, the log of dynamic records, the ACME challenges that releases without a journal
+/// stored in `directory`. Returns whether any were new. Their logical timestamp is 0, so every other write
+/// supersedes them.
 fn import_legacy_challenges(directory: &Path, journal: &mut RecordJournal) -> bool {
     let (now_ms, stored) =
         (duration_to_millis(unix_now()), state::read_legacy_challenges(directory, SystemTime::now()));

@@ -57,8 +57,8 @@ fn config_digest(plan: &Plan) -> u64 {
     stable_digest([format!("{json} {:?} {vantages:?}", plan.settings.vantages).as_bytes()])
 }
 
-/// Returns a digest of the health verdicts (up, down or unknown) that answers are based on, for comparison
-/// with other fleet servers. Suspect counts as up.
+/// Returns a digest of the node health states (up, down or unknown) that answers are based on, for comparison
+/// with other fleet servers. A suspect node (failing checks, but not yet down) counts as up.
 fn verdicts_digest(snapshot: &Snapshot) -> u64 {
     let letter = |target: &TargetState| match target.effective_verdict {
         Verdict::Up | Verdict::Suspect { .. } => b'u',
@@ -173,7 +173,8 @@ impl Fleet {
         })
     }
 
-    /// Writes the fleet's metrics.
+    /// Writes the Prometheus metrics about the fleet of nameservers, such as peer reachability, differences
+    /// between servers, certificate lifetime and bytes exchanged.
     pub(crate) fn write_metrics(&self, text: &mut Exposition) {
         let (_, differing) = self.compare_record_digests();
         let (view, now) = (lock_ignore_poison(&self.view), Instant::now());
@@ -202,7 +203,9 @@ impl Fleet {
         }
     }
 
-    /// Returns the fleet's current alert conditions. `unix_time` is the current time.
+    /// Returns the current reasons to alert about the fleet: unreachable nameservers, differences in
+    /// configuration, GeoIP data, node health or dynamic records, and an expiring fleet certificate.
+    /// `unix_time` is the current time.
     pub(crate) fn alert_conditions(&self, unix_time: Duration) -> Vec<AlertCondition> {
         let (_, differing) = self.compare_record_digests();
         let (mut view, now) = (lock_ignore_poison(&self.view), Instant::now());
@@ -310,9 +313,9 @@ impl FleetView {
         Some((stale.into_iter().map(|(name, _)| name).collect(), longest))
     }
 
-    /// Compares the configuration files, GeoIP databases and health verdicts of the reachable servers.
-    /// Returns each of these aspects that differs, with how long it may differ before an alert and the
-    /// servers in the minority. Clears differences that have been resolved.
+    /// Compares the configuration files, GeoIP databases and node health status of the reachable fleet
+    /// servers. Returns each of these aspects that differs, with how long it may differ before an alert and
+    /// the servers in the minority. Clears differences that have been resolved.
     fn find_outliers(
         &mut self,
         local_name: &Arc<str>,

@@ -45,14 +45,15 @@ struct PendingNotification {
 
 impl AlertDeduplicator {
     /// Creates the state that keeps fleet servers from sending the same alert twice. `incidents` holds the
-    /// keys of incidents that peers opened at alert receivers, as saved by the previous run.
+    /// keys of incidents that peers opened at alert destinations (such as a paging service), as saved by the
+    /// previous run.
     pub(crate) fn new(incidents: Arc<PeerIncidents>) -> AlertDeduplicator {
         let (pending, peer_progress) = Default::default();
         AlertDeduplicator { pending, sent: NotificationLog::new(), incidents, peer_progress }
     }
 
-    /// Returns the keys of the unresolved incidents that peers opened at alert receivers, to be persisted so
-    /// that the next run can resolve them.
+    /// Returns the keys of the unresolved incidents that fleet peers opened at alert destinations (such as a
+    /// paging service), to be persisted so that the next run can resolve them.
     pub(crate) fn incidents(&self) -> Arc<PeerIncidents> {
         Arc::clone(&self.incidents)
     }
@@ -164,9 +165,9 @@ impl AlertDeduplicator {
         now.saturating_duration_since(last.1) < TURN_INTERVAL
     }
 
-    /// Remembers the incident key under which a peer sent `notification` through `notifier`, so that this
-    /// server can continue that incident. Forgets it when the last alert of the notification's group
-    /// resolves.
+    /// Remembers the incident key (which ties related alert notifications together) under which a fleet peer
+    /// sent `notification` to the alert destination `notifier`, so that this server can continue that
+    /// incident. Forgets it when the last alert of the notification's group resolves.
     fn track_incident(&mut self, notifier: &Arc<str>, notification: &Notification, incident: Arc<str>) {
         let group = &notification.group.name;
         let is_resolved = notification.event == AlertEvent::Resolved && notification.firing == 0;
@@ -230,7 +231,8 @@ impl Fleet {
         (PeerNotificationIndex::new(reports), legacy)
     }
 
-    /// Returns whether any reachable peer runs the previous release.
+    /// Returns whether any reachable fleet peer runs the previous release, and so needs this server's reports
+    /// of delivered alerts in the old format.
     fn has_legacy_peer(&self) -> bool {
         let (view, now) = (lock_ignore_poison(&self.view), Instant::now());
         view.members

@@ -61,7 +61,8 @@ impl FleetFaults {
         active.insert(fault, detail);
     }
 
-    /// Clears a fault, and logs the recovery if it was active.
+    /// Marks a problem with this server's fleet membership (such as a failure to join) as resolved, and logs
+    /// the recovery if it was active.
     pub(super) fn clear(&self, fault: FleetFault) {
         if lock_ignore_poison(&self.0).remove(&fault).is_some() {
             let message = match fault {
@@ -132,8 +133,9 @@ impl FleetHandle {
         json
     }
 
-    /// Returns the alert conditions for this server's fleet faults and for the fleet itself. `unix_time` is
-    /// the current time.
+    /// Returns the current reasons to alert about the fleet (the nameservers that share state): this server's
+    /// own membership problems, such as a failure to join, and fleet-wide ones, such as an unreachable peer.
+    /// `unix_time` is the current time.
     pub(crate) fn alert_conditions(&self, unix_time: Duration) -> Vec<AlertCondition> {
         let mut conditions: Vec<AlertCondition> = Vec::new();
         for (fault, detail) in &*lock_ignore_poison(&self.faults.0) {

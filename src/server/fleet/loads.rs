@@ -21,7 +21,8 @@ const LOAD_PUBLISH_INTERVAL: Duration = Duration::from_secs(10);
 const LOAD_CHANGE_THRESHOLD: f64 = 0.03;
 
 impl Fleet {
-    /// Publishes a node's load. `used` is the fraction of its capacity in use.
+    /// Gossips to the other nameservers in the fleet the load of `node` in `cluster`. `used` is the fraction
+    /// of its capacity in use.
     pub(crate) fn publish_load(&self, cluster: &str, node: &str, used: f64) {
         let value = format!("{used} {}", unix_now().as_millis());
         self.publish(&format!("{LOAD_PREFIX}{cluster}/{node}"), &value, GossipPriority::Normal);
@@ -50,8 +51,9 @@ impl Fleet {
         changed.into_iter().for_each(|load| self.publish_load(&load.cluster, &load.node, load.used));
     }
 
-    /// Records a node's load as published by the peer `owner`. `node` is `cluster/node`. Returns `None` if
-    /// the value is malformed.
+    /// Records the utilization of a node as gossiped by the fleet peer `owner`. `node` is `cluster/node`, and
+    /// `value` is the fraction of capacity in use followed by the report's Unix time in milliseconds. Returns
+    /// `None` if the value is malformed.
     pub(super) fn receive_load(&self, owner: &str, node: &str, value: &str, now: Instant) -> Option<()> {
         let ((cluster, node), (used, reported_ms)) = (node.split_once('/')?, value.split_once(' ')?);
         let (used, reported_ms): (f64, u64) = (used.parse().ok()?, reported_ms.parse().ok()?);

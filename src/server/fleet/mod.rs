@@ -395,8 +395,8 @@ impl Fleet {
         view.commands.max_clock
     }
 
-    /// Returns the timestamp for the next published value: Unix microseconds, but greater than the previous
-    /// one.
+    /// Returns the timestamp for the next value that this server gossips to the fleet: Unix microseconds, but
+    /// greater than the previous one.
     fn next_timestamp(&self) -> u64 {
         let now_us = u64::try_from(unix_now().as_micros()).unwrap_or(u64::MAX);
         let mut view = lock_ignore_poison(&self.view);
@@ -404,8 +404,8 @@ impl Fleet {
         view.clock
     }
 
-    /// Publishes this server's region, its replication protocol version, and its certificate, which peers use
-    /// to verify all of its other values.
+    /// Gossips to the fleet this server's region, its record replication protocol version, and its
+    /// certificate, which peers use to verify everything else that it gossips.
     fn publish_identity(&self) {
         let certificate = lock_ignore_poison(&self.credentials).certificate.to_base64();
         self.gossip.publish(CERTIFICATE_KEY, certificate, GossipPriority::Normal);
@@ -478,8 +478,8 @@ impl Fleet {
         self.shared.state_writer.enqueue(file, move || write(&state).map_err(|error| error.to_string()));
     }
 
-    /// Handles a value published by a peer, and queues any operator command on `commands`. [`MemberTable`]
-    /// stores what the value says about that peer.
+    /// Handles a key and value gossiped by a fleet peer. [`MemberTable`] stores what the value says about
+    /// that peer, and a new operator command (such as a drain) is queued on `commands`.
     fn handle_gossip(&self, update: &GossipEntry, commands: &mpsc::UnboundedSender<Arc<str>>) {
         let (owner, now) = (&update.owner, Instant::now());
         let credentials = Arc::clone(&lock_ignore_poison(&self.credentials));
@@ -515,7 +515,8 @@ impl Fleet {
         }
     }
 
-    /// Installs a renewed certificate for this server, then persists and publishes it.
+    /// Installs a renewed certificate with which this server authenticates to its fleet peers, then persists
+    /// it and gossips it to them.
     fn install_certificate(&self, renewed: &Base64Bytes) {
         let mut updated = (**lock_ignore_poison(&self.credentials)).clone();
         if !updated.adopt_renewed_certificate(renewed) {
@@ -533,7 +534,8 @@ impl Fleet {
         self.publish_identity();
     }
 
-    /// Renews all certificates that are due, if this server has the CA key.
+    /// Renews the certificates with which fleet servers authenticate to each other, where due, if this server
+    /// has the fleet's CA key. Installs its own renewed certificate and gossips those of its peers.
     fn renew_certificates(&self) {
         let credentials = Arc::clone(&lock_ignore_poison(&self.credentials));
         if let Some(renewed) = credentials.renew_certificate(&credentials.certificate) {

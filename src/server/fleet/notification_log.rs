@@ -112,8 +112,9 @@ impl NotificationLog {
         self.entries.iter().any(|entry| entry.is_in_flight)
     }
 
-    /// Cancels the notifications that this server's notifiers could not deliver, once a peer has delivered
-    /// them.
+    /// Cancels the alert notifications that this server has queued but could not deliver, once a fleet peer
+    /// has delivered them to the same destination. `reports` and `legacy` say what peers on the current and
+    /// previous release have delivered.
     pub(super) fn cancel_duplicates(
         &self,
         reports: &PeerNotificationIndex,
@@ -204,7 +205,8 @@ impl NotificationLog {
 }
 
 impl SentNotification {
-    /// Returns whether the notification was queued less than [`NOTICE_RETENTION`] ago.
+    /// Returns whether this alert notification was queued less than [`NOTICE_RETENTION`] ago, the time for
+    /// which it is remembered so that fleet peers do not send it again.
     pub(super) fn is_recent(&self, now: Instant) -> bool {
         now.saturating_duration_since(self.queued_at) < NOTICE_RETENTION
     }

@@ -159,8 +159,9 @@ impl Fleet {
         lagging.map(|(name, _)| Arc::clone(name)).collect()
     }
 
-    /// Returns the peers that have not confirmed a fleet-wide override. Unreachable peers count, because they
-    /// may still answer queries. Empty for a local override.
+    /// Returns the fleet peers that have not confirmed applying the operator's node override `runtime` (such
+    /// as a drain). Unreachable peers count, because they may still answer queries. Empty if the override is
+    /// for this server only.
     pub(crate) fn peers_without_override(&self, runtime: &RuntimeOverride) -> Vec<Arc<str>> {
         let Some(stamp) = &runtime.stamp else { return Vec::new() };
         let (target, verdict) = (runtime.target.to_string(), String::new());

@@ -105,7 +105,8 @@ impl ReplicationPeer {
         (state.rules, state.digest) = (Some(MergeRules::ObservedRemove), Some(digest));
     }
 
-    /// Returns whether the peer is known to use the legacy merge rules, which replace entire RRsets.
+    /// Returns whether this fleet peer is known to replicate changes to dynamic records by the rules of older
+    /// releases, which replace entire RRsets instead of adding and deleting single records.
     fn is_legacy(&self) -> bool {
         lock_ignore_poison(&self.state).rules == Some(MergeRules::Legacy)
     }
@@ -459,12 +460,14 @@ impl Fleet {
     }
 }
 
-/// Encodes a message as `prefix`, the JSON of `header`, a newline, and `body`.
+/// Encodes a record replication message for a fleet peer as `prefix`, the JSON of `header`, a newline, and
+/// `body`.
 fn encode_message(prefix: &str, header: &impl Serialize, body: &[u8]) -> Vec<u8> {
     [prefix.as_bytes(), &serde_json::to_vec(header).unwrap_or_default(), b"\n", body].concat()
 }
 
-/// Splits a message into its parsed JSON header and its body.
+/// Splits a record replication message from a fleet peer into its parsed JSON header (the first line) and its
+/// body. Returns `None` if it is malformed.
 fn decode_message<Head: DeserializeOwned>(message: &[u8]) -> Option<(Head, &[u8])> {
     let (header, body) = message.split_at(message.iter().position(|byte| *byte == b'\n')? + 1);
     Some((serde_json::from_slice(header).ok()?, body))

@@ -107,7 +107,7 @@ impl Fleet {
         tracker.persisted_at = None;
     }
 
-    /// Returns a predicate for whether a peer is currently reachable.
+    /// Returns a predicate for whether a fleet peer is currently reachable, based on its gossiped heartbeats.
     ///
     /// Within [`DISCOVERY_PERIOD`] after startup, a connection is sufficient, because the second heartbeat
     /// would take another second.
@@ -121,8 +121,8 @@ impl Fleet {
         move |name, member| member.is_alive(now) || links.iter().any(|(linked, _)| linked == name)
     }
 
-    /// Rebuilds the quorum, the set of reachable peers and their votes on node health, and returns it if it
-    /// has changed.
+    /// Rebuilds the quorum (the reachable fleet peers and their votes on node health). Returns it, or `None`
+    /// if it has not changed.
     pub(super) fn update_quorum(&self) -> Option<Arc<Quorum>> {
         let (now, is_reachable) = (Instant::now(), self.reachability_check());
         let is_starting = self.started_at.elapsed() < DISCOVERY_PERIOD;

@@ -81,8 +81,9 @@ impl MoveLocator {
     }
 }
 
-/// Computes, for each cluster preference order in `map`, the share of all clients that use that order and are
-/// in each country.
+/// Computes, for each cluster preference order in `map` (a list of clusters, in the order that some clients
+/// are routed to them), the fraction of all clients that use that order and are in each country.
+/// `distribution` says where the clients are.
 fn compute_country_shares(distribution: &ClientLocations, map: &RoutingMap) -> CountryShares {
     let mut by_list = vec![BTreeMap::new(); map.policy_map.lists.len()];
     for residents in distribution.compute_populations(&map.policy_map) {

@@ -161,8 +161,8 @@ impl HistoryWriter {
         queue.lines.extend(line);
     }
 
-    /// Returns how many bytes of history entries have been queued since startup, and how many gaps of dropped
-    /// entries have ended.
+    /// Returns how many bytes of event history entries have been queued since startup, and how many times the
+    /// queue has recovered after being full and dropping entries.
     fn counters(&self) -> HistoryCounters {
         lock_ignore_poison(&self.queue).counters
     }

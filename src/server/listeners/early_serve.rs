@@ -81,7 +81,7 @@ pub(crate) enum ListenerState {
 }
 
 impl ListenerState {
-    /// Returns the socket addresses, including any ports that the OS chose.
+    /// Returns the addresses of the plain DNS sockets, including any ports that the OS chose.
     pub(crate) fn addresses(&self) -> &[SocketAddr] {
         match self {
             ListenerState::Serving(dns_threads) => &dns_threads.addresses,
@@ -122,9 +122,10 @@ pub struct EarlyServer {
 }
 
 impl EarlyServer {
-    /// Binds the sockets and starts serving static names. Returns `None` if:
-    /// - Responses depend on the state directory (DNSSEC keys, dynamic records, or serials of zones that
-    ///   follow health).
+    /// Binds the sockets and starts a temporary server that answers for static names while a slow initial
+    /// configuration load finishes. Returns `None` if:
+    /// - Responses depend on the state directory (DNSSEC keys, dynamic records, or serials of zones whose
+    ///   transferred content changes with node health).
     /// - Another server is using the state directory, so this one will not start.
     /// - The process must switch to another user first.
     /// - A socket cannot be bound.
@@ -152,8 +153,8 @@ impl EarlyServer {
         Some(EarlyServer { config, snapshot_cell, stats, dns_threads })
     }
 
-    /// Returns `self` if a server with `config` can reuse its sockets and threads. Otherwise stops the
-    /// threads and returns `None`.
+    /// Returns this temporary startup server if the full server, with `config`, can take over its sockets and
+    /// DNS threads. Otherwise stops the threads and returns `None`.
     pub(crate) fn reuse_or_stop(self, config: &ServerConfig) -> Option<EarlyServer> {
         if self.config.changes_requiring_restart(config).is_empty() {
             return Some(self);

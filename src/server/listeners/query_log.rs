@@ -159,7 +159,8 @@ impl QueryLogger {
         self.taps.sampling.set_rates([dnstap_rate, log_rate]);
     }
 
-    /// Forwards queued exchanges to dnstap and the log, then refills the log's rate limit.
+    /// Forwards the queries and responses that the DNS threads have queued to dnstap and the query log, then
+    /// refills the log's rate limit.
     fn drain_queues(&mut self) {
         let QueryLogger { taps, stats, buf, dnstap: tap, log_limiter: limiter } = self;
         let (now, unix_time) = (Instant::now(), unix_now());

@@ -149,7 +149,8 @@ pub(crate) struct LocalFailureLogger {
 }
 
 impl LocalFailureLogger {
-    /// Logs `observation` if the probe could not run on this machine, subject to the rate limit.
+    /// Logs a warning if `observation` shows that a health check could not run because of a problem on this
+    /// machine rather than on the checked node. Warnings are rate limited per check.
     pub(crate) fn log_if_local_failure(&mut self, observation: &TargetResult, now: Instant) {
         let (ProbeResult::Local(message) | ProbeResult::Unsent(message)) = &observation.timed.result else {
             return;

@@ -87,9 +87,10 @@ struct PostPublishWork {
 }
 
 impl PublishingTask {
-    /// Feeds probe results and requests to the publisher, and publishes the resulting snapshots to the DNS
-    /// threads, until shutdown. `changes` accompanied the first snapshot, and includes for example overrides
-    /// that expired while the server was stopped.
+    /// Feeds health check results and requests (such as reloads) to the publisher, which builds the snapshots
+    /// that queries are answered from, and hands each new snapshot to the DNS threads, until shutdown.
+    /// `changes` accompanied the first snapshot, and includes for example operator overrides that expired
+    /// while the server was stopped.
     pub(crate) async fn run(mut self, changes: StateChanges) {
         let reaper = spawn_snapshot_reaper();
         let mut tick = tokio::time::interval(TICK_INTERVAL);
@@ -285,8 +286,9 @@ impl PublishingTask {
         }
     }
 
-    /// Reports the state changes of a published snapshot, persists affected state, and replies to the
-    /// requests that waited for it.
+    /// Does the work that must wait until the DNS threads have a new snapshot of the serving state: logs its
+    /// `changes` (such as node health changes), persists affected state, and replies to the requests in
+    /// `deferred`.
     fn finish_publish(&mut self, changes: &StateChanges, deferred: PostPublishWork) {
         self.drill_runner.observe_changes(&self.context.snapshot_cell.load(), changes, Instant::now());
         report_state_changes(changes, &self.context.stats, Instant::now());

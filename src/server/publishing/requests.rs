@@ -144,7 +144,8 @@ pub(crate) enum ExpectationMode {
 }
 
 impl PublisherRequest {
-    /// Creates a request to reload the active configuration files from disk.
+    /// Creates a request to reload the active configuration files from disk. `confirmation` says whether the
+    /// operator has accepted a destructive change, or wants the last good configuration instead.
     pub(crate) fn reload_from_disk(
         confirmation: OperatorConfirmation,
         reply: ReloadReplySender,
@@ -170,17 +171,22 @@ impl PublisherSender {
         (PublisherSender(sender), receiver)
     }
 
-    /// Sends a request without waiting for a reply. Returns `false` if the server is shutting down.
+    /// Sends a request (such as a reload) to the task that publishes the serving state to the DNS threads,
+    /// without waiting for a reply. Returns `false` if the server is shutting down.
     pub(crate) async fn send(&self, request: PublisherRequest) -> bool {
         self.0.send(request).await.is_ok()
     }
 
-    /// Blocking version of [`PublisherSender::send`].
+    /// Sends a request to the task that publishes the serving state to the DNS threads, without waiting for a
+    /// reply. Returns `false` if the server is shutting down. This is the blocking version of
+    /// [`PublisherSender::send`].
     pub(crate) fn send_blocking(&self, request: PublisherRequest) -> bool {
         self.0.blocking_send(request).is_ok()
     }
 
-    /// Sends a request and waits for its reply. Returns `None` if the server is shutting down.
+    /// Sends a request to the task that publishes the serving state to the DNS threads, and waits for its
+    /// reply. `request` builds the request from the reply channel. Returns `None` if the server is shutting
+    /// down.
     pub(crate) async fn try_call<T, E>(
         &self,
         request: impl FnOnce(ReplySender<T, E>) -> PublisherRequest,
@@ -190,7 +196,9 @@ impl PublisherSender {
         reply_rx.await.ok()
     }
 
-    /// Blocking version of [`PublisherSender::try_call`].
+    /// Sends a request to the task that publishes the serving state to the DNS threads, and blocks until it
+    /// replies. Returns `None` if the server is shutting down. This is the blocking version of
+    /// [`PublisherSender::try_call`].
     pub(crate) fn try_call_blocking<T, E>(
         &self,
         request: impl FnOnce(ReplySender<T, E>) -> PublisherRequest,
@@ -200,7 +208,8 @@ impl PublisherSender {
         reply_rx.blocking_recv().ok()
     }
 
-    /// Like [`PublisherSender::try_call`], but reports shutdown as an error.
+    /// Sends a request to the task that publishes the serving state to the DNS threads, and waits for its
+    /// reply. Unlike [`PublisherSender::try_call`], reports shutdown as an error.
     pub(crate) async fn call<T, E: From<AdminError>>(
         &self,
         request: impl FnOnce(ReplySender<T, E>) -> PublisherRequest,

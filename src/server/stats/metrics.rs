@@ -165,7 +165,8 @@ impl ServerStats {
     fn write_kernel_drops(&self, _text: &mut Exposition) {}
 }
 
-/// Writes the build times of the GeoIP databases.
+/// Writes the metric for the build times of the GeoIP databases, including the built-in country table if
+/// `builtin` is set.
 fn write_geoip_metrics(
     text: &mut Exposition,
     databases: &[DatabaseBuildDate],
@@ -182,7 +183,8 @@ fn write_geoip_metrics(
     }
 }
 
-/// Writes the path latency and loss, and the assigned load and capacity, of each cluster.
+/// Writes the load balancing metrics of each cluster: the latency increase and packet loss on the network
+/// path to it, the client demand assigned to it, and its capacity.
 fn write_balance_metrics(text: &mut Exposition, balance: &BalanceStats) {
     let clusters = || balance.plan.inventory.clusters.iter();
     let paths = || {
@@ -230,7 +232,7 @@ fn write_balance_metrics(text: &mut Exposition, balance: &BalanceStats) {
 }
 
 /// Writes the metric for this server's own result of each health check of each node address: 1 if up or
-/// suspect, 0 if down, NaN if unknown.
+/// suspect (failing, but not yet down), 0 if down, NaN if unknown.
 fn write_verdict_metrics(text: &mut Exposition, snapshot: &Snapshot) {
     let help = "Result of a health check for a node address, as seen by this nameserver: 1 if up or \
                 suspect, 0 if down, NaN if unknown.";

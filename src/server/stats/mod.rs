@@ -273,7 +273,7 @@ impl ServerStats {
         &self.auth_failures
     }
 
-    /// Counts a logged query.
+    /// Increments the metric that counts the queries written to the query log.
     pub(crate) fn count_logged_query(&self) {
         self.query_log[0].increment();
     }
@@ -285,7 +285,8 @@ impl ServerStats {
         self.query_log[1].add(log);
     }
 
-    /// Returns the key of the cluster whose answers are counted under `id`.
+    /// Returns the name of the cluster whose answers are counted under `id`, a counter for one combination of
+    /// zone, service and cluster. Returns `None` if the ID is unknown.
     pub(crate) fn cluster_key(&self, id: AnswerCounterId) -> Option<Arc<str>> {
         lock_ignore_poison(&self.answer_labels).labels(id).map(|account| account.cluster.into())
     }
@@ -378,8 +379,8 @@ impl ServerStats {
         counters
     }
 
-    /// Returns one address for each client network that sent steered queries in the last `minutes`, as far as
-    /// the threads still remember. `unix_secs` is the current time.
+    /// Returns one address for each client network that queried a geographically steered name in the last
+    /// `minutes`, as far as the DNS threads still remember. `unix_secs` is the current time.
     pub(crate) fn recent_client_networks(&self, minutes: u16, unix_secs: u64) -> Vec<IpAddr> {
         let all_counters = lock_ignore_poison(&self.query_counters).clone();
         all_counters
@@ -395,7 +396,7 @@ impl ServerStats {
         lock_ignore_poison(&self.sockets).push(Arc::clone(socket));
     }
 
-    /// Returns the stats of the UDP engine.
+    /// Returns the UDP statistics: which I/O implementation serves UDP queries, and the XDP counters.
     pub(crate) fn udp(&self) -> &Arc<UdpStats> {
         &self.udp
     }
@@ -421,7 +422,8 @@ impl ServerStats {
         lock_ignore_poison(&self.query_counters).iter().map(|counters| counters.slow_path_rejections()).sum()
     }
 
-    /// Registers the encrypted listeners.
+    /// Stores the addresses, certificate and counters of the TLS, HTTPS and QUIC listeners, for status and
+    /// metrics. Only the first call has an effect.
     pub(crate) fn set_encrypted_listeners(&self, encrypted: EncryptedStats) {
         // A server opens them only once.
         let _ = self.encrypted.set(encrypted);
@@ -452,7 +454,8 @@ impl ServerStats {
         SegmentMismatches::new(snapshot, &windows)
     }
 
-    /// Returns why some encrypted listener addresses are closed, and since when in Unix time.
+    /// Returns an error message for each TLS, HTTPS or QUIC listen address that could not be opened, and the
+    /// Unix time since which they are closed. Returns `None` if no such listeners were started.
     pub(crate) fn listener_errors(&self) -> Option<&(Vec<Arc<str>>, Duration)> {
         Some(&self.encrypted.get()?.listener_errors)
     }
@@ -473,7 +476,7 @@ impl ServerStats {
         lock_ignore_poison(&self.probe_lag).max_recent_delay(now)
     }
 
-    /// Counts a probe result.
+    /// Counts the result of one health check probe in the metrics.
     pub(crate) fn record_probe_result(&self, result: &TargetResult) {
         self.health.record_result(result);
     }
@@ -504,7 +507,8 @@ impl ServerStats {
         *lock_ignore_poison(&self.repository) = Some(Arc::new(repository));
     }
 
-    /// Returns the state of the tracked git repository, if any.
+    /// Returns the sync state (such as the active commit and any fetch error) of the git repository that
+    /// holds the configuration, or `None` if there is no repository.
     pub(crate) fn repository_state(&self) -> Option<Arc<GitSyncState>> {
         lock_ignore_poison(&self.repository).clone()
     }

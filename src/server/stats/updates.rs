@@ -37,7 +37,8 @@ pub(crate) struct UpdateAttempt {
 }
 
 impl UpdateAttempt {
-    /// Describes an UPDATE signed with `key`. `update` is `None` if the message is malformed.
+    /// Records the zone, sender and affected names of a DNS UPDATE signed with the TSIG key `key`, for
+    /// metrics and alerts. `update` is `None` if the message is malformed.
     pub(crate) fn new(plan: &Plan, update: Option<&UpdateMessage>, key: &Name) -> UpdateAttempt {
         let served =
             update.and_then(|update| plan.served_zones.get(*plan.apexes.get(&update.zone)? as usize));

@@ -47,8 +47,8 @@ pub(crate) fn restore_quality(state_dir: &Path, plan: &Plan, now: Instant) -> Sh
 }
 
 /// Once per second until shutdown, adjusts the order in which clients prefer clusters, based on measured
-/// latency and load, and sends changes to the publisher. Periodically persists the usual latencies and
-/// learned demand.
+/// latency and load, and sends changes to the task that updates the DNS answers. Periodically persists the
+/// usual latencies, and each cluster's demand as learned from load reports.
 pub(crate) async fn run_balancer(context: ServerContext, fleet: FleetHandle) {
     let ServerContext {
         snapshot_cell, quality, stats, requests, state_dir, state_writer, mut shutdown, ..
@@ -129,9 +129,9 @@ fn persist_loads(state_writer: &StateWriter, state_dir: &Path, loads: Vec<(Arc<s
     }
 }
 
-/// Returns the current latency and loss to each cluster and the nodes' reported loads, for the balancer,
-/// excluding measurements that are no longer valid. Holds the lock only briefly, because the publishing task
-/// waits for it.
+/// Returns the inputs for load balancing: the current latency and loss to each cluster and the nodes'
+/// reported loads, excluding measurements that are no longer valid. Holds the lock on `quality` only briefly,
+/// because the task that publishes health changes waits for it.
 fn collect_measurements(snapshot: &Snapshot, quality: &SharedQuality, now: Instant) -> RerankMeasurements {
     if snapshot.isolated_since.is_some() {
         let mut quality = lock_quality(quality);

@@ -26,26 +26,27 @@ pub(crate) struct ProberHandle {
 }
 
 impl ProberHandle {
-    /// Starts probing the targets in `list`. `drill` names the nodes whose probes fail regardless of their
-    /// response.
+    /// Starts the background task that runs the health checks in `list`. `drill` names the nodes whose
+    /// failure is being simulated, so that their checks fail regardless of their response.
     pub(crate) fn start(runtime: Handle, list: ProbeList, drill: DrillReceiver) -> ProberHandle {
         let targets = watch::Sender::new(Arc::new(list));
         let (task, reports) = spawn_prober(&runtime, &targets, &drill);
         ProberHandle { runtime, targets, drill, task, reports }
     }
 
-    /// Replaces the list of probe targets.
+    /// Replaces the list of health checks that the background prober task runs.
     pub(crate) fn set_targets(&self, list: ProbeList) {
         self.targets.send_replace(Arc::new(list));
     }
 
-    /// Waits for reports and appends all available ones to `batch`. Returns `false` if the task has exited,
-    /// which is a bug; call [`ProberHandle::restart`] in that case.
+    /// Waits for reports from the task that runs the health checks, and appends all available ones to
+    /// `batch`. Returns `false` if the task has exited, which is a bug; call [`ProberHandle::restart`] in
+    /// that case.
     pub(crate) async fn recv_reports(&mut self, batch: &mut Vec<ProberMessage>) -> bool {
         self.reports.recv_many(batch, REPORT_QUEUE_CAPACITY).await > 0
     }
 
-    /// Aborts the prober task and starts a new one with `list`.
+    /// Aborts the task that runs the health checks, and starts a new one that runs those in `list`.
     pub(crate) fn restart(&mut self, list: ProbeList) {
         self.task.abort();
         self.set_targets(list);
@@ -60,7 +61,8 @@ impl Drop for ProberHandle {
     }
 }
 
-/// Spawns the probe runner on `runtime`, and returns its task and the channel of its reports.
+/// Spawns on `runtime` the task that runs the health checks in `targets`, and returns it with the channel of
+/// its reports. `drill` names the nodes whose failure is being simulated.
 fn spawn_prober(
     runtime: &Handle,
     targets: &watch::Sender<Arc<ProbeList>>,

@@ -55,7 +55,8 @@ pub(crate) async fn monitor_secondaries(
     }
 }
 
-/// Queries every secondary of every zone once, and resends NOTIFY where needed.
+/// Queries every secondary of every zone once for its SOA serial, records the results in `stats`, and resends
+/// NOTIFY where needed. `sources` are the local addresses to send from.
 async fn poll_secondaries(
     snapshot: Arc<Snapshot>,
     stats: Arc<ServerStats>,
@@ -88,7 +89,8 @@ async fn poll_secondaries(
     queries.join_all().await;
 }
 
-/// Queries a secondary for a zone's SOA record, trying each source address until it reports its state.
+/// Queries a secondary for a zone's SOA record, trying each source address until the secondary reveals its
+/// serial or that it does not serve the zone. A `None` source lets the OS choose.
 async fn query_soa(zone: &Name, secondary: &NotifyTarget, sources: &[Option<IpAddr>]) -> SoaQueryResult {
     let to: SocketAddr = secondary.address;
     let mut last = SoaQueryResult::NoResponse;

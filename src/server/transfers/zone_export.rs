@@ -65,7 +65,8 @@ pub(crate) struct SerialStore {
 }
 
 impl SerialStore {
-    /// Loads the stored serials from the state directory. Starts empty if they cannot be read.
+    /// Loads from the state directory the SOA serials that the previous run offered to secondaries. Starts
+    /// empty if they cannot be read.
     pub(crate) fn load(state_dir: PathBuf, state_writer: Arc<StateWriter>) -> SerialStore {
         let checkpoints = state::read_serials(&state_dir).unwrap_or_else(|error| {
             tracing::warn!(target: "steerdns::server::exporting", "{error}");
@@ -74,7 +75,7 @@ impl SerialStore {
         SerialStore { state_dir, state_writer, checkpoints: Mutex::new(checkpoints) }
     }
 
-    /// Returns the last recorded serial and digest of a zone.
+    /// Returns the SOA serial and content digest of the last recorded version of the zone `origin`, if any.
     fn checkpoint(&self, origin: &Name) -> Option<ZoneCheckpoint> {
         self.checkpoints.lock().ok()?.get(origin).copied()
     }
@@ -171,8 +172,9 @@ pub(crate) fn build_zone_versions(
     warnings
 }
 
-/// After each snapshot change, builds and publishes new versions of the zones with generated serials. Also
-/// renews their signatures periodically.
+/// After each change to the serving state, builds and publishes new versions, for transfer to secondaries, of
+/// the zones whose SOA serials this server generates (because their content changes with health, updates or
+/// signing). Also renews their signatures periodically.
 pub(crate) async fn run_zone_export(
     snapshot_cell: Arc<SnapshotCell>,
     changed: Arc<Notify>,
@@ -387,8 +389,8 @@ impl NotifySender {
             .collect()
     }
 
-    /// Sends the initial NOTIFY for all zones except those with generated serials. Those are notified when
-    /// [`run_zone_export`] builds their first version.
+    /// Sends the initial NOTIFY for all zones except those whose SOA serials this server generates at run
+    /// time. Those are notified when [`run_zone_export`] builds their first version.
     pub(crate) fn notify_at_startup(&mut self, snapshot: &Snapshot) {
         self.update_secondaries(&snapshot.plan);
         let zones = snapshot.zone_versions.iter().zip(&snapshot.plan.served_zones);

@@ -36,7 +36,7 @@ pub(super) fn parse_start_time(text: &str, now: Duration) -> Result<u64, String>
     }
 }
 
-/// Formats a start time, such as `2027-01-10 02:00 UTC`.
+/// Formats the start time of a scheduled node override (such as a drain) in the form `2027-01-10 02:00 UTC`.
 pub(super) fn format_start_time(unix_ms: u64) -> String {
     humanize_rfc3339(&format_rfc3339(Duration::from_millis(unix_ms)))
 }
