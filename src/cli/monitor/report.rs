@@ -106,8 +106,9 @@ impl ReportArgs {
         })
     }
 
-    /// Collects the history logs for `period` that the options select: this server's, those given with
-    /// --with, and those of the other servers in the fleet.
+    /// Gathers the recorded health changes and traffic shifts of `period` for an incident report. Depending on
+    /// the options, reads this server's history from disk, reads the paths given with `--with`, and fetches
+    /// the histories of the other servers in the fleet.
     fn collect_histories(&self, period: ReportPeriod) -> Result<HistoryCollection, String> {
         let mut histories = HistoryCollection::new(period);
         if self.only {

@@ -119,9 +119,9 @@ fn find_cname_conflict<'a>(
     Some((message, "not imported; move the record to another name", service))
 }
 
-/// Moves each external host name of `service`, such as a CDN's, into its own site (a future cluster), because
-/// a cluster has either nodes or one `target` host name. Weights between them become percentage shares of the
-/// traffic.
+/// Splits each site (a group of endpoints that the import turns into a cluster) so that every external host
+/// name, such as a CDN's, has a site of its own, because a cluster has either nodes or one `target` host name.
+/// The endpoints' weights become the percentages of the original site's traffic that each new site gets.
 pub(super) fn split_sites_by_target(service: &mut ImportedService, diagnostics: &mut Vec<Diagnostic>) {
     if !has_external_target(service) {
         return;

@@ -362,8 +362,9 @@ fn relocate_pointer(old_target: usize, name: &MessageName, offset: usize) -> Opt
     (new_target <= POINTER_OFFSET_MAX).then_some(new_target)
 }
 
-/// Adjusts every compression pointer in `records`, which start at `offset` in the message. Returns `None` if
-/// a target is out of range.
+/// Rewrites the compression pointers in `records`, which were encoded for a message whose question was `name`
+/// and have been copied to `offset` in another response that contains `name`. Returns `None` if a record is
+/// truncated or a new target does not fit into a pointer's 14 bits.
 fn relocate_pointers(records: &mut [u8], offset: usize, name: &MessageName) -> Option<()> {
     let mut pos = 0;
     while pos < records.len() {

@@ -71,8 +71,8 @@ impl DynamicZones {
     }
 
     /// Applies the dynamic zone settings of the compiled configuration `plan`, and creates zones that are
-    /// new. Rebuilds a zone only if that changes which stored records are served, their nodes, or the
-    /// NSEC/NSEC3 method.
+    /// new. Rebuilds a zone only if the new settings hide or reveal stored records, change the health-checked
+    /// servers that are derived from them, or change the NSEC/NSEC3 method.
     pub(crate) fn apply_plan(&mut self, plan: &Plan) {
         for served in plan.served_zones.iter().filter(|served| served.dynamic.is_some()) {
             self.zones

@@ -215,8 +215,8 @@ impl DenialChain {
         denial
     }
 
-    /// Returns the cell that caches the signed form of the NSEC or NSEC3 record `id`, or the SOA's signatures
-    /// if `id` is `None`.
+    /// Returns the signature cache entry for one record of a negative answer: the NSEC or NSEC3 record `id`,
+    /// or the SOA record if `id` is `None`. The entry is empty until the record has been signed.
     #[inline]
     pub(crate) fn cache_slot(&self, id: Option<NsecId>) -> &ArcSwapOption<PresignedRecord> {
         id.map_or(&self.signed_soa, |NsecId(id)| &self.signed_records[id as usize])

@@ -176,8 +176,9 @@ impl RttResiduals {
         self.regions[network_index as usize]
     }
 
-    /// Returns how many networks of a country, grid cell or carrier must have measured the RTT to a cluster
-    /// for the result to count. A small carrier needs no more networks than it has.
+    /// Returns how many client subnets of `group` (a country, map grid cell or ISP) must have RTT samples for
+    /// a cluster before the group's typical RTT to it is trusted. For a small ISP, the minimum is capped at
+    /// its number of subnets.
     pub(super) fn min_networks(&self, group: NetworkGroup) -> usize {
         self.carrier_sizes.get(&group).map_or(MIN_NETWORKS, |size| MIN_NETWORKS.min(*size))
     }
