@@ -20,6 +20,7 @@ use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use steerdns_config::server::ServerConfig;
 use steerdns_core::authority::plan::input::VERSION;
+use steerdns_core::base::redact::redact_url_credentials;
 use steerdns_core::topology::geo::embedded::BuiltinTable;
 
 /// The template for `steerdns --help`, with one line for each command.
@@ -258,9 +259,10 @@ fn enter_state_dir_as_owner(server: &ServerConfig) -> Result<PathBuf, String> {
     Ok(server.state.clone())
 }
 
-/// Prints an error message to standard error, and returns the failure exit status.
+/// Prints an error message to standard error, without the credentials of any URL in it, and returns the
+/// failure exit status.
 fn report_failure(message: impl std::fmt::Display) -> ExitCode {
-    eprintln!("steerdns: {}", message.to_string().trim_end());
+    eprintln!("steerdns: {}", redact_url_credentials(message.to_string().trim_end()));
     ExitCode::FAILURE
 }
 

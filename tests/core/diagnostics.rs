@@ -473,6 +473,50 @@ fn diagnostics_never_leak_a_mistyped_secret() {
     assert!(error_count > SECRET_KEYS.len() * MISTYPED_VALUES.len(), "too few errors: {error_count}");
 }
 
+#[test]
+fn diagnostics_never_repeat_the_password_of_a_url_in_any_key() {
+    let keys = [
+        ("steerdns.toml", "[alert.to.a]\nkind = \"email\"\nserver = \"%\"\n"),
+        ("steerdns.toml", "[alert.to.a]\nkind = \"%\"\n"),
+        ("zones/clusters.toml", "[check.w]\nkind = \"http\"\nhost = \"%\"\n"),
+        ("zones/clusters.toml", "[check.w]\nkind = \"http\"\npath = \"%\"\n"),
+        ("zones/clusters.toml", "[check.w]\nkind = \"tcp\"\nport = [\"%\"]\n"),
+    ];
+    // This password is longer than the part of a value that a message shows.
+    let long = format!("smtp://ana:{}@example.com", "MARK".repeat(30));
+    let values = [
+        "smtp://ana:MARK@example.com:587",
+        "https://ana:MARK/MARK?MARK@example.com/x",
+        "https://ana:MARK MARK@example.com/x",
+        "https://MARK@example.com/x",
+        "ana:MARK@example.com:587",
+        long.as_str(),
+    ];
+    for ((path, lines), value) in keys.iter().flat_map(|key| values.map(|value| (key, value))) {
+        let mut config = valid_config();
+        *config.get_mut(Path::new(path)).unwrap() += &lines.replace('%', value);
+        let diagnostics = load_config(&config).1;
+        assert!(has_errors(&diagnostics), "{lines}{value}");
+        for format in [DiagnosticFormat::Short, DiagnosticFormat::Json, DiagnosticFormat::Full] {
+            let output = render_diagnostics(&diagnostics, format);
+            assert!(output.contains(path) && !output.contains("MARK"), "{lines}{value}:\n{output}");
+        }
+    }
+}
+
+#[test]
+fn rendering_redacts_urls_in_every_part_of_a_diagnostic() {
+    let text = "see https://ana:MARK@example.com/";
+    let source = Arc::new(SourceFile { path: "a.toml".into(), text: "a = 1\n".into() });
+    let span = SourceSpan { source, range: 0..1 };
+    let diagnostic = Diagnostic::error(span.clone(), text).with_hint(text).with_related(span, text);
+    let diagnostics = [Diagnostic { details: vec![text.into()], ..diagnostic }];
+    for format in [DiagnosticFormat::Json, DiagnosticFormat::Full] {
+        let output = render_diagnostics(&diagnostics, format);
+        assert_eq!(output.matches("https://…@example.com/").count(), 4, "{output}");
+    }
+}
+
 /// Returns the source line that is printed for a diagnostic on the last character of `text`.
 fn render_last_line(path: &str, text: &str) -> String {
     let source = Arc::new(SourceFile { path: path.into(), text: text.into() });

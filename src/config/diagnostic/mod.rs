@@ -7,6 +7,8 @@ pub mod render;
 use std::ops::Range;
 use std::sync::Arc;
 
+use steerdns_core::base::redact::redact_url_credentials;
+
 /// The path and contents of a file that has been read.
 #[derive(Debug)]
 pub struct SourceFile {
@@ -130,5 +132,15 @@ impl Diagnostic {
     /// GeoIP database, geofeed or RTT table. A running server keeps using that file's previous contents.
     pub fn with_external_file(self, path: &str) -> Diagnostic {
         Diagnostic { external_file: Some(path.into()), ..self }
+    }
+
+    /// Returns a copy in which no message, detail, hint or label contains the credentials of a URL.
+    fn without_credentials(&self) -> Diagnostic {
+        let mut copy = self.clone();
+        let label = copy.related.as_mut().map(|(_, label)| label);
+        for text in copy.details.iter_mut().chain([&mut copy.message]).chain(&mut copy.hint).chain(label) {
+            *text = redact_url_credentials(text).into_owned();
+        }
+        copy
     }
 }

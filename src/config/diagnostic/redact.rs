@@ -9,6 +9,7 @@ use std::ops::Range;
 
 use super::SourceFile;
 use crate::schema::{is_root_key, is_secret_key, is_secret_path};
+use crate::text::wording::find_value_credentials;
 
 /// Replaces each character of a secret, so that column numbers stay correct.
 const MASK: char = '*';
@@ -41,7 +42,7 @@ impl SecretSpans {
                 Some(toml) => toml.scan_line(line),
                 None => find_named_secrets(line),
             };
-            line_ranges.extend(find_url_userinfo(line));
+            line_ranges.extend(find_credentials(line));
             // Records can contain a question mark that does not start a query string, such as
             // `dohpath=/q{?dns}`.
             line_ranges.extend(
@@ -236,12 +237,14 @@ fn is_secret_name(name: &str) -> bool {
     name == "cmd" || !name.ends_with("file") && SECRET_NAME_PARTS.iter().any(|part| name.contains(part))
 }
 
-/// Returns the byte range of the userinfo (user and password) of each URL in a line (RFC 3986 §3.2.1).
-fn find_url_userinfo(line: &str) -> impl Iterator<Item = Range<usize>> {
-    line.match_indices("://").filter_map(move |(offset, separator)| {
-        let start = offset + separator.len();
-        let authority = line[start..].split(['/', ' ', '"']).next()?;
-        Some(start..start + authority.rfind('@')?)
+/// Returns the byte ranges of the credentials of the URLs in a line. The text between two double quotes counts
+/// as one value, so that a password with spaces is masked completely.
+fn find_credentials(line: &str) -> impl Iterator<Item = Range<usize>> {
+    let mut next_start = 0;
+    line.split('"').filter_map(move |value| {
+        let start = next_start;
+        next_start += value.len() + 1;
+        find_value_credentials(value).map(|range| start + range.start..start + range.end)
     })
 }
 

@@ -35,11 +35,14 @@ pub enum DiagnosticFormat {
 }
 
 /// Renders at most [`RENDERED_MAX`] diagnostics, sorted by file and position. Each ends with a newline.
+/// The credentials of URLs are redacted in every format.
 pub fn render_diagnostics(diagnostics: &[Diagnostic], format: DiagnosticFormat) -> String {
+    let sorted = sort_and_dedup(diagnostics);
+    let shown: Vec<Diagnostic> =
+        within_render_limit(&sorted).into_iter().map(Diagnostic::without_credentials).collect();
     let mut locator = SpanLocator::default();
     let mut out = String::new();
-    let sorted = sort_and_dedup(diagnostics);
-    for diagnostic in within_render_limit(&sorted) {
+    for diagnostic in &shown {
         match format {
             DiagnosticFormat::Full => render_full(diagnostic, &mut locator, &Renderer::plain(), &mut out),
             DiagnosticFormat::Colored => render_full(diagnostic, &mut locator, &Renderer::styled(), &mut out),

@@ -11,7 +11,7 @@ use crate::diagnostic::{Diagnostic, SourceFile, SourceSpan};
 use crate::schema::is_secret_key;
 use crate::text::confusables::ConfusableChar;
 use crate::text::lines::LineIndex;
-use crate::text::wording::{format_value, redact_query_string};
+use crate::text::wording::{format_value, redact_url_secrets};
 
 /// Maximum number of syntax errors reported per file. A file with more is probably not TOML.
 const SYNTAX_ERRORS_MAX: usize = 20;
@@ -198,7 +198,7 @@ fn redact_value<'t>(text: &str, offset: usize, value: &'t str) -> Cow<'t, str> {
         .into_iter()
         .flatten()
         .any(|before| is_secret_key(trailing_key(before)) == Some(true));
-    if key == Some(false) && !is_inside_secret { redact_query_string(value) } else { "…".into() }
+    if key == Some(false) && !is_inside_secret { redact_url_secrets(value) } else { "…".into() }
 }
 
 /// Returns the unquoted TOML key (letters, digits, `-` and `_`) at the end of `text`, ignoring trailing

@@ -14,7 +14,7 @@ use crate::diagnostic::{Diagnostic, SourceSpan};
 use crate::schema::ValueType;
 use crate::text::duration;
 use crate::text::wording::{
-    closest_match, format_list, format_value, invalid_key_reason, redact_query_string,
+    closest_match, format_list, format_value, invalid_key_reason, redact_url_secrets,
 };
 
 /// A TOML value with its key, spans and expected type.
@@ -89,7 +89,7 @@ impl<'d> ConfigValue<'d> {
     pub(crate) fn format_redacted(&self) -> String {
         match self.value {
             _ if self.may_contain_secret() => "…".into(),
-            DeValue::String(text) => format_value(&redact_query_string(text)),
+            DeValue::String(text) => format_value(&redact_url_secrets(text)),
             _ => self.redacted_source(),
         }
     }
@@ -378,7 +378,7 @@ impl<'d> ConfigValue<'d> {
     /// Returns the value's source text, with URL queries removed and secrets replaced by `"…"`.
     pub(super) fn redacted_source(&self) -> String {
         let raw = self.document.source.text.get(self.span.range.clone()).unwrap_or_default();
-        if self.may_contain_secret() { "\"…\"".into() } else { format_value(&redact_query_string(raw)) }
+        if self.may_contain_secret() { "\"…\"".into() } else { format_value(&redact_url_secrets(raw)) }
     }
 }
 

@@ -1,8 +1,10 @@
 //! Helpers for messages: spelling suggestions, lists, escaping of values, and key validation.
 
 use std::borrow::Cow;
+use std::ops::Range;
 
 use super::confusables::ConfusableChar;
+use steerdns_core::base::redact::{find_userinfo, redact_url_credentials};
 
 /// The maximum length of an input or candidate for spelling suggestions, in characters.
 const SUGGESTION_CHARS_MAX: usize = 64;
@@ -53,9 +55,10 @@ pub(crate) fn format_and_more(more: usize) -> String {
 }
 
 /// Formats a value for a message: truncated, on one line, and with invisible characters shown as code points.
+/// The credentials of a URL are redacted first, because a truncated URL no longer shows where they end.
 pub fn format_value(text: &str) -> String {
     let mut out = String::new();
-    for (index, character) in text.chars().enumerate() {
+    for (index, character) in redact_url_credentials(text).chars().enumerate() {
         if index == DISPLAY_CHARS_MAX {
             out.push('…');
             break;
@@ -72,12 +75,30 @@ pub fn format_value(text: &str) -> String {
     out
 }
 
-/// Replaces the query string of a path or URL with an ellipsis, because it may contain a secret.
-pub(crate) fn redact_query_string(text: &str) -> Cow<'_, str> {
-    match text.split_once('?') {
-        Some((before, _)) => format!("{before}?…").into(),
-        None => text.into(),
+/// Replaces the credentials and the query string in `value`, a configuration value that may be a path or URL,
+/// with an ellipsis each, because they may contain secrets.
+pub(crate) fn redact_url_secrets(value: &str) -> Cow<'_, str> {
+    // Redact the credentials first, because a password may contain `?`.
+    let text: Cow<'_, str> = match find_value_credentials(value) {
+        Some(range) => format!("{}…{}", &value[..range.start], &value[range.end..]).into(),
+        None => value.into(),
+    };
+    match text.find('?') {
+        Some(offset) => format!("{}?…", &text[..offset]).into(),
+        None => text,
     }
+}
+
+/// Returns the byte range of the credentials in a configuration value: the user name and password of a URL,
+/// or the password in `user:password@host`.
+pub(crate) fn find_value_credentials(value: &str) -> Option<Range<usize>> {
+    if value.contains("://") {
+        return find_userinfo(value.as_bytes());
+    }
+    let (user, password) = value[..value.rfind('@')?].split_once(':')?;
+    let start = user.len() + 1;
+    let is_password = !user.ends_with("mailto") && !password.contains(char::is_whitespace);
+    is_password.then_some(start..start + password.len())
 }
 
 /// Returns why `key`, a name defined in the configuration, is not a single DNS label of letters, digits and

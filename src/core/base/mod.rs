@@ -1,6 +1,6 @@
 //! General utilities that do not depend on DNS: parallel execution, certificate fields and expiry, I/O error
-//! messages, locks, Markdown escaping, metrics, private directories, child processes, TLS clients and
-//! percent-encoding.
+//! messages, locks, Markdown escaping, metrics, private directories, child processes, TLS clients,
+//! percent-encoding and the redaction of passwords in URLs.
 
 pub mod cert_expiry;
 pub mod io_error;
@@ -10,6 +10,7 @@ pub mod metrics;
 pub(crate) mod parallel;
 pub mod private_dir;
 pub mod processes;
+pub mod redact;
 pub mod tls_client;
 pub mod uri;
 mod x509;

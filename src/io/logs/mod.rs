@@ -5,8 +5,11 @@
 //! journald    messages with structured fields                                (journal)
 //! otherwise   JSON, one object per line
 //! ```
+//!
+//! In every format, the credentials of URLs are masked before they are written (masking).
 
 mod journal;
+mod masking;
 mod text;
 
 use std::io::{self, IsTerminal};
@@ -22,6 +25,7 @@ use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Layer, Registry, reload};
 
 use self::journal::{JournalLayer, JournalSocket};
+use self::masking::MaskingWriter;
 use steerdns_config::server::logs::{LogFormat, LogLevel};
 
 /// The log target for queries, which have their own rate limit.
@@ -52,13 +56,14 @@ impl LogHandle {
             LogFormat::Auto => LogFormat::Json,
             format => format,
         };
-        let (writer, worker_guard) = match format {
+        let output: Box<dyn io::Write + Send> = match format {
             LogFormat::Journald => match JournalSocket::new(journal::SOCKET_PATH.into()) {
-                Ok(socket) => non_blocking(socket),
-                Err(_) => non_blocking(io::stderr()),
+                Ok(socket) => Box::new(socket),
+                Err(_) => Box::new(io::stderr()),
             },
-            _ => non_blocking(io::stderr()),
+            _ => Box::new(io::stderr()),
         };
+        let (writer, worker_guard) = non_blocking(MaskingWriter(output));
         let output_layer: Box<dyn Layer<FilteredRegistry> + Send + Sync> = match format {
             LogFormat::Journald => JournalLayer::new(writer).boxed(),
             LogFormat::Text => {

@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 
 use super::error::redact_query_strings;
+use steerdns_core::base::redact::redact_url_credentials;
 use steerdns_core::health::check::EXEC_VARIABLES;
 
 /// The replacement for a secret.
@@ -26,7 +27,7 @@ pub(super) fn redacted_first_line(
     let mut secrets: Vec<String> = arguments.filter(|part| may_be_secret(part)).map(expand).collect();
     secrets.sort_by_key(|secret| Reverse(secret.len()));
     let line = secrets.iter().fold(line.to_owned(), |line, secret| line.replace(secret, MASK));
-    redact_query_strings(&line).split(' ').map(redact_userinfo).collect::<Vec<_>>().join(" ")
+    redact_query_strings(&redact_url_credentials(&line))
 }
 
 /// Returns the parts of a command-line argument that may be secrets, for redaction from the command's error
@@ -51,16 +52,6 @@ fn may_be_secret(text: &str) -> bool {
     let literal =
         EXEC_VARIABLES.iter().fold(text.to_owned(), |text, name| text.replace(&format!("${{{name}}}"), ""));
     literal.len() >= MIN_SECRET_LEN && !text.starts_with('/')
-}
-
-/// Returns `token`, a word of a command's error output, with the username and password masked if it contains
-/// a URL.
-fn redact_userinfo(token: &str) -> String {
-    let Some((scheme, rest)) = token.split_once("://") else { return token.into() };
-    let authority = rest.split('/').next().unwrap_or(rest);
-    authority
-        .rfind('@')
-        .map_or_else(|| token.into(), |at_sign| format!("{scheme}://{MASK}{}", &rest[at_sign..]))
 }
 
 #[cfg(test)]

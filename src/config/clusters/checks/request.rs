@@ -2,7 +2,7 @@
 
 use crate::diagnostic::Diagnostic;
 use crate::document::ConfigValue;
-use crate::text::wording::{format_value, redact_query_string};
+use crate::text::wording::{format_value, redact_url_secrets};
 use steerdns_core::base::uri;
 
 /// Parses a host name or address for a Host header, SNI or an RTMP `tcUrl`.
@@ -33,11 +33,11 @@ pub(super) fn parse_request_path(
     if !text.starts_with('/') {
         let diagnostic = value.invalid_value_error("a path that starts with `/`");
         // For a full URL, suggest only its path: probes always go to the node's address.
-        let path = text
+        let redacted = redact_url_secrets(text);
+        let path = redacted
             .split_once("://")
-            .map_or(text, |(_, rest)| rest.split_once('/').map_or("", |(_, path)| path));
-        diagnostics
-            .push(diagnostic.with_hint(format!("use `\"/{}\"`", format_value(&redact_query_string(path)))));
+            .map_or(&*redacted, |(_, rest)| rest.split_once('/').map_or("", |(_, path)| path));
+        diagnostics.push(diagnostic.with_hint(format!("use `\"/{}\"`", format_value(path))));
         return None;
     }
     Some(uri::encode_target(text))
