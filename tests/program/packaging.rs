@@ -3,9 +3,11 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use crate::support::dns_client::TestQuery;
 use crate::support::ports::free_port;
+use crate::support::programs::assert_succeeds;
 use crate::support::server_process::{ServerProcess, run_steerdns, wait_until};
 use serde_json::{Value, json};
 
@@ -65,4 +67,47 @@ fn every_packaged_example_answers_immediately_and_becomes_healthy() {
         wait_until(&format!("all nodes of {config_file} are up"), are_up);
         wait_until(&format!("{config_file} has no alerts"), || status()["alerts"] == json!([]));
     }
+}
+
+/// Runs the packaged example in `directory` once, with `first_node` as the address of its first node. Then
+/// replaces it with the zone tv.example.org as docs/install.md says, and returns the restarted server.
+fn replace_example(directory: &Path, first_node: &str) -> ServerProcess {
+    let config = install_example("etc/steerdns.toml", 5300, &["etc/zones"], directory);
+    let clusters = directory.join("zones/clusters.toml");
+    fs::write(&clusters, fs::read_to_string(&clusters).unwrap().replace("192.0.2.11", first_node)).unwrap();
+    let example = ServerProcess::start(&config);
+    wait_until("the example has been saved", || directory.join("state/last-good.tar").exists());
+    assert!(example.stop().success());
+    for extension in ["zone", "toml"] {
+        fs::remove_file(directory.join(format!("zones/live.example.com.{extension}"))).unwrap();
+    }
+    let (listen, cluster) = (free_port().to_string(), format!("sin=198.51.100.11@{}", free_port()));
+    let mut init = Command::new(env!("CARGO_BIN_EXE_steerdns"));
+    init.args(["init", "--force", "--zone", "tv.example.org", "--listen", &listen, "--cluster", &cluster]);
+    assert_succeeds(init.arg("--into").arg(directory));
+    let text = fs::read_to_string(&config).unwrap();
+    assert!(text.contains("losses = \"hold\""), "{text}");
+    fs::write(&config, text.replace("127.0.0.1:9353", "127.0.0.1:0")).unwrap();
+    ServerProcess::start(&config)
+}
+
+#[test]
+fn own_zone_replaces_the_packaged_example_without_confirmation() {
+    let directory = tempfile::tempdir().unwrap();
+    let server = replace_example(directory.path(), "192.0.2.11");
+    let answer = server.query(&TestQuery::new("play.tv.example.org.", "A"));
+    assert_eq!(answer.addresses(), ["198.51.100.11".parse::<std::net::IpAddr>().unwrap()]);
+    // The user's own zone is protected from now on.
+    fs::write(directory.path().join("zones/tv.example.org.toml"), "# no services\n[transfer]\n").unwrap();
+    let reload = server.run_cli(&["reload"]);
+    let stderr = String::from_utf8_lossy(&reload.stderr);
+    assert!(stderr.contains("destructive change requires confirmation"), "{stderr}");
+}
+
+#[test]
+fn example_with_a_real_node_is_protected_across_a_restart() {
+    let directory = tempfile::tempdir().unwrap();
+    let server = replace_example(directory.path(), "11.0.0.11");
+    let status: Value = serde_json::from_str(&server.admin_get("/status")).unwrap();
+    assert_eq!(status["zones"][0]["zone"], "live.example.com.");
 }

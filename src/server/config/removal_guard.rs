@@ -7,7 +7,10 @@
 //!     many removals: the baseline stays, and an alert fires until the services return or an operator accepts the removals
 //!                    with `losses = "hold"`: the configuration is rejected until then
 //! ```
+//!
+//! The packaged example has no clients to protect, so it leaves the baseline empty.
 
+use std::net::IpAddr;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,6 +23,7 @@ use steerdns_core::authority::dynamic::DynamicZones;
 use steerdns_core::authority::impact::removals::{RemovalBaseline, RemovalReport};
 use steerdns_core::authority::plan::Plan;
 use steerdns_core::observability::alert::large_removal::{CONFIRM_COMMAND, LargeRemoval};
+use steerdns_core::topology::cluster::NodeAddress;
 use steerdns_io::load::LoadedConfig;
 use steerdns_io::state::{self, REMOVAL_BASELINE_FILE, StoredRemovalBaseline};
 
@@ -28,6 +32,8 @@ use steerdns_io::state::{self, REMOVAL_BASELINE_FILE, StoredRemovalBaseline};
 pub(crate) struct RemovalCheck {
     pub(crate) removals: RemovalReport,
     served: Arc<RemovalBaseline>,
+    /// The local port at which all nodes are probed, if they are placeholders.
+    placeholder_port: Option<u16>,
     /// The removals that the new configuration would cause, if it is waiting for operator confirmation.
     pub(crate) pending_removals: Option<LargeRemoval>,
 }
@@ -60,7 +66,12 @@ impl RemovalCheck {
         // compares pointers.
         let is_same = served == *baseline.baseline;
         let served = if is_same { Arc::clone(&baseline.baseline) } else { Arc::new(served) };
-        RemovalCheck { removals, served, pending_removals: None }
+        RemovalCheck {
+            removals,
+            served,
+            placeholder_port: find_placeholder_port(plan),
+            pending_removals: None,
+        }
     }
 
     /// Rejects a reload that removes many services or addresses, if `baseline` (the stored record of the last
@@ -117,7 +128,11 @@ impl RemovalGuard {
         config: &ServerConfig,
         now: Duration,
     ) -> Option<LargeRemoval> {
-        let RemovalCheck { removals, served, .. } = check;
+        let RemovalCheck { removals, served, placeholder_port, .. } = check;
+        // The nodes of the packaged example are healthy only because the server probes its own admin listener.
+        let is_example =
+            config.admin.as_ref().is_some_and(|admin| placeholder_port == Some(admin.listen.port()));
+        let served = if is_example { Arc::default() } else { served };
         let must_hold = config.reload.removal_policy == RemovalPolicy::Hold
             || confirmation == OperatorConfirmation::LastGood;
         let unconfirmed =
@@ -147,6 +162,26 @@ impl RemovalGuard {
             is_from_repository: config.git.is_some(),
         })
     }
+}
+
+/// Returns the loopback port to which the compiled configuration `plan` sends the probes of all nodes, if
+/// every node has only documentation addresses (RFC 5737), as in the packaged example. Returns `None` if any
+/// node could serve a client, or if nodes can be added by DNS UPDATE.
+fn find_placeholder_port(plan: &Plan) -> Option<u16> {
+    let placeholder_port = |address: &NodeAddress| {
+        let is_documentation = matches!(address.ip, IpAddr::V4(ip) if ip.is_documentation());
+        address.probe_port.filter(|_| is_documentation && address.probe_ip.is_loopback())
+    };
+    let clusters = &plan.inventory.clusters;
+    if plan.has_dynamic_zone()
+        || clusters.iter().any(|cluster| cluster.target.is_some() || cluster.nodes.is_empty())
+    {
+        return None;
+    }
+    let nodes = clusters.iter().flat_map(|cluster| &cluster.nodes);
+    let mut ports = nodes.flat_map(|node| &node.addresses).map(placeholder_port);
+    let first = ports.next()??;
+    ports.all(|port| port == Some(first)).then_some(first)
 }
 
 /// Rejects a configuration under which the dynamic `records` (added by DNS UPDATE) would give a cluster more
