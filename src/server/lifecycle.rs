@@ -18,6 +18,7 @@ use crate::publishing::handle::ServerHandle;
 use crate::state_writer::StateWriter;
 use steerdns_config::server::ServerConfig;
 use steerdns_core::authority::snapshot::SnapshotCell;
+use steerdns_io::state::StateDirLock;
 
 /// A running server.
 #[derive(Debug)]
@@ -46,6 +47,8 @@ pub struct Server {
     pub(crate) recorder: Arc<RecorderHandle>,
     /// The threads that write the state directory. They stop after the tasks that queue writes.
     pub(crate) state_writers: [Arc<StateWriter>; 2],
+    /// Keeps `steerdns restore` out of the state directory until the last write has finished.
+    pub(crate) state_lock: StateDirLock,
 }
 
 impl Server {
@@ -129,5 +132,6 @@ impl Server {
         self.state_writers.iter().for_each(|writer| writer.shutdown());
         self.recorder.shutdown();
         self.query_logger.shutdown();
+        drop(self.state_lock);
     }
 }

@@ -124,6 +124,7 @@ pub fn start_with_early_server(
     #[cfg(unix)]
     drop_privileges(&loaded.server, &file_versions)?;
     drop_capabilities(&loaded.server, &loaded.plan);
+    let state_lock = lock_state_dir(&loaded.server.state)?;
     let (state_writer, last_good_writer) = open_state_dir(&loaded.server.state, &stats);
     let (key_manager, serial_store, cookie_secret) = apply_stored_state(&mut loaded, &state_writer, &stats);
     let (removal_guard, alert_inputs) =
@@ -280,6 +281,18 @@ pub fn start_with_early_server(
         query_logger,
         recorder,
         state_writers: [context.state_writer, last_good_writer],
+        state_lock,
+    })
+}
+
+/// Locks the state directory so that `steerdns restore` cannot replace its files while the server runs. Fails
+/// if a restore is in progress.
+fn lock_state_dir(state_dir: &Path) -> Result<state::StateDirLock, StartError> {
+    state::StateDirLock::acquire_shared(state_dir).map_err(|state::StateDirInUse| {
+        StartError(format!(
+            "a backup is being restored into `{}`; start the server when the restore has finished",
+            state_dir.display()
+        ))
     })
 }
 

@@ -13,6 +13,7 @@ mod failbacks;
 mod fleet;
 mod history;
 mod journal;
+mod lock;
 mod mtime;
 mod overrides;
 mod parent_ds;
@@ -54,6 +55,7 @@ pub use journal::{
     JOURNAL_FILE, StoredJournal, append_to_journal, back_up_legacy_journal, random_replica_seed,
     read_head_limit, read_journal, rewrite_journal, write_head_limit,
 };
+pub use lock::{StateDirInUse, StateDirLock};
 pub use mtime::{latest_mtime, record_current_time};
 pub use overrides::{OVERRIDES_FILE, read_overrides, write_overrides};
 pub use parent_ds::{ParentDsExpiry, read_parent_ds, write_parent_ds};

@@ -254,9 +254,11 @@ impl RestorePlan {
     /// # Errors
     /// Nothing has changed, unless the message says otherwise.
     pub fn execute(&self, replace: bool, audit_entry: &Value) -> Result<(), String> {
-        if control::is_server_reachable(&self.state_dir) {
+        // The lock also keeps a server from starting meanwhile. Servers of earlier releases do not take it.
+        let state_lock = state::StateDirLock::acquire_exclusive(&self.state_dir);
+        if state_lock.is_err() || control::is_server_reachable(&self.state_dir) {
             return Err(format!(
-                "a running server is using the state directory {:?}; stop the server first",
+                "a running server or another restore is using the state directory {:?}; stop the server first",
                 self.state_dir
             ));
         }

@@ -75,6 +75,19 @@ fn backup_works_in_a_git_working_tree() {
 }
 
 #[test]
+fn restore_is_rejected_while_a_server_runs_without_its_control_socket() {
+    let (fixture, backup_dir) = (ServerFixture::new(), tempfile::tempdir().unwrap());
+    let server = fixture.start_server();
+    let archive = create_backup(&fixture, backup_dir.path());
+    let restore = ["restore", archive.to_str().unwrap(), "--replace"];
+    fs::remove_file(fixture.path("state/control.sock")).unwrap();
+    let message = run_rejected(&restore, &fixture.config_path(), &fixture.path("zones"));
+    assert!(message.contains("stop the server"), "{message}");
+    assert!(server.stop().success());
+    run_ok(&restore, &fixture.config_path());
+}
+
+#[test]
 fn restore_recovers_answers_verdicts_and_overrides_of_a_lost_machine() {
     let mut fixture = ServerFixture::new();
     let key = "[key.\"standby.example.com\"]\nsecret_file = \"standby.key\"\n[transfer]\nallow = [{ from = \"192.0.2.53\", key = \"standby.example.com\" }]\n";
