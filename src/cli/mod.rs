@@ -8,6 +8,7 @@ pub(crate) mod drill;
 pub(crate) mod monitor;
 mod serve;
 pub(crate) mod setup;
+mod shutdown;
 pub(crate) mod storage;
 pub(crate) mod support;
 mod systemd;
@@ -59,6 +60,8 @@ Operations:
 
 Multiple nameservers:
   fleet      Manage a fleet of nameservers that share state
+  withdraw   Withdraw this nameserver from anycast or a load balancer
+  announce   Return a withdrawn nameserver to service
 
 Configuration and testing:
   drill      Simulate a failure, or inject one with --real
@@ -105,6 +108,8 @@ enum CliSubcommand {
     Diff(analyze::diff::DiffArgs),
     Drill(drill::DrillArgs),
     Fleet(control::fleet::FleetArgs),
+    Withdraw(control::withdrawal::WithdrawArgs),
+    Announce(control::withdrawal::AnnounceArgs),
     Import(setup::import::ImportArgs),
     Init(setup::init::InitArgs),
     Key(storage::dnssec_key::KeyArgs),
@@ -195,6 +200,8 @@ impl CommandLine {
             Some(CliSubcommand::Diff(diff)) => diff.run(),
             Some(CliSubcommand::Drill(drill)) => drill.run(),
             Some(CliSubcommand::Fleet(fleet)) => fleet.run(),
+            Some(CliSubcommand::Withdraw(withdraw)) => withdraw.run(),
+            Some(CliSubcommand::Announce(announce)) => announce.run(),
             Some(CliSubcommand::Import(import)) => import.run(),
             Some(CliSubcommand::Init(init)) => init.run(),
             Some(CliSubcommand::Key(key)) => key.run(),

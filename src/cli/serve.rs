@@ -8,7 +8,7 @@ use rustix::process::Signal;
 use tokio::runtime;
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::{ConfigArgs, report_failure, systemd};
+use super::{ConfigArgs, report_failure, shutdown, systemd};
 use steerdns_io::admin::backend::AuditContext;
 use steerdns_io::admin::requests::ReloadRequest;
 use steerdns_io::load;
@@ -21,8 +21,8 @@ use steerdns_server::start_with_early_server;
 
 /// Run the nameserver.
 ///
-/// Runs until it receives SIGTERM or SIGINT. SIGHUP reloads the configuration; if the new configuration has
-/// errors, the server keeps running the last known good one.
+/// Runs until it receives SIGTERM or SIGINT and `shutdown_delay` has passed. SIGHUP reloads the
+/// configuration; if the new configuration has errors, the server keeps running the last known good one.
 #[derive(Debug, clap::Args)]
 pub(super) struct ServeArgs {
     #[command(flatten)]
@@ -116,8 +116,7 @@ fn run_server(config: PathBuf, logs: &LogHandle) -> Result<(), String> {
             () = reload_acks => Ok(()),
             () = log_levels => Ok(()),
             () = systemd::run_watchdog(&server) => Ok(()),
-            _ = term.recv() => Ok(()),
-            _ = interrupt.recv() => Ok(()),
+            () = shutdown::wait_for_shutdown(&server, &mut term, &mut interrupt) => Ok(()),
             () = server.wait_for_failure() => Err("health check results are no longer being applied to DNS \
                 responses; this is a bug".into()),
         }

@@ -9,6 +9,8 @@ use steerdns_server::Server;
 
 /// How often the status line is refreshed, unless the watchdog requires a shorter interval.
 const STATUS_INTERVAL: Duration = Duration::from_secs(10);
+/// How long the server may take to stop after `shutdown_delay` has passed.
+const STOP_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Sends `states` to systemd with `sd_notify`. A failure is only logged: the server keeps running, and
 /// systemd's timeouts apply.
@@ -46,6 +48,16 @@ pub(super) fn notify_reloading() {
 /// Notifies systemd that the server is stopping.
 pub(super) fn notify_stopping() {
     send_notification(&[NotifyState::Stopping, NotifyState::Status("stopping")]);
+}
+
+/// Notifies systemd that the server will stop after `delay`, and extends systemd's stop timeout accordingly.
+pub(super) fn notify_stopping_after(delay: Duration) {
+    let timeout_micros = u32::try_from((delay + STOP_TIMEOUT).as_micros()).unwrap_or(u32::MAX);
+    send_notification(&[
+        NotifyState::Stopping,
+        NotifyState::ExtendTimeoutUsec(timeout_micros),
+        NotifyState::Status("waiting for `shutdown_delay` before stopping"),
+    ]);
 }
 
 /// Refreshes the systemd status line and pings its watchdog for as long as health check results are being

@@ -23,9 +23,9 @@
 //! | `fleet` | shares overrides, verdicts and alerts with the other nameservers of the zones |
 //! | `alerts` | decides which alerts fire, and sends notifications |
 //! | `eviction` | runs the hooks that disconnect the clients of drained or failed nodes |
-//! | `admin` | the admin listener, the control socket, the audit log, and the world map |
+//! | `admin` | the admin listener, the control socket, the audit log, withdrawals, and the world map |
 //! | `history` | records outages, traffic moves, changes and notifications in the state directory, for reports |
-//! | `stats` | counters and measurements for `/metrics` and `/status` |
+//! | `stats` | counters and measurements for `/metrics` and `/status`, and the state of `/readyz` |
 //! | `backup` | saves the configuration and state to an archive, and restores them |
 //! | `state_writer` | writes the state directory |
 //! | `process` | threads, privileges, resource limits, process metrics, the clock check, and the status line |

@@ -105,6 +105,12 @@ impl Server {
         }
     }
 
+    /// Makes `/readyz` fail until the process exits, so that routers and load balancers stop sending queries
+    /// here. The server keeps answering.
+    pub fn mark_shutting_down(&self) {
+        self.handle.context.stats.readiness().mark_shutting_down();
+    }
+
     /// Returns a one-line summary of the server's state.
     pub fn status_line(&self) -> String {
         format_status_line(&self.snapshot_cell().load(), &self.handle.context.stats)

@@ -186,6 +186,7 @@ pub fn start_with_early_server(
     control.spawn(track_drains(handle.clone()));
     let addresses = listener_state.addresses().to_vec();
     let backend: SharedBackend = Arc::new(ServerBackend::new(&config, handle.clone(), world_map, addresses));
+    stats.readiness().restore(state_dir);
     restore_alert_status(state_dir, stats);
     let (admin_address, admin_task) = start_admin_listener(&control, &config, &backend, shutdown)?.unzip();
     let control_task = start_control_socket(&control, &config, &backend, stats, shutdown)?;

@@ -29,6 +29,7 @@ mod overrides;
 mod permissions;
 mod query_log;
 mod query_loop;
+mod readiness;
 mod receivers;
 mod rejected_updates;
 mod reload;

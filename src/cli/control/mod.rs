@@ -9,3 +9,4 @@ pub(crate) mod overrides;
 pub(crate) mod records;
 pub(crate) mod reload;
 pub(crate) mod rollback;
+pub(crate) mod withdrawal;

@@ -59,6 +59,9 @@ impl StatusArgs {
 /// overrides, video player statistics and clusters. Omits empty tables.
 fn format_status(status: &status::ServerStatus, use_color: bool) -> String {
     let mut out = format!("{}\n{}\n", status.one_line_summary(), status_text::format_server_line(status));
+    if let Some(line) = status.describe_unreadiness() {
+        out += &format!("{line}\n");
+    }
     if let Some(mode) = &status.udp.xdp {
         out += &format!("serving UDP with XDP {mode}\n");
     }

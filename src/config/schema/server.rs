@@ -47,6 +47,14 @@ pub(super) static ROOT: TableSchema = TableSchema::new(&[
         "Unprivileged user that the server switches to after binding its ports.",
     ),
     optional_key(
+        "shutdown_delay",
+        Duration("0s", "10m"),
+        "0s",
+        "Time for which the server keeps answering queries after SIGTERM or SIGINT while `/readyz` fails, \
+         so that routers and load balancers can stop sending it traffic. See \
+         [Anycast and load balancers](anycast.md).",
+    ),
+    optional_key(
         "log",
         AnyOf(&[LEVEL, ValueType::Table(&LOG)]),
         "info",

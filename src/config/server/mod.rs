@@ -80,6 +80,8 @@ pub struct ServerConfig {
     pub transfer: RawTransferConfig,
     /// The user, and optionally the group, to switch to after binding the ports.
     pub user: Option<SpannedValue<RunAsUser>>,
+    /// How long the server keeps answering after a signal to stop, while `/readyz` fails.
+    pub shutdown_delay: Duration,
     /// The networks that may query `_why.<service>`.
     pub explain_allow: Vec<Prefix>,
     /// Isolation detection: when the server distrusts its own probes.
@@ -327,6 +329,7 @@ fn parse_root_table(
         keys: table.take_named_entries("key", diagnostics, parse_tsig_key),
         transfer: parse_transfer(table.take_section("transfer", diagnostics), diagnostics),
         user: table.take("user").and_then(|value| parse_user(&value, diagnostics)),
+        shutdown_delay: table.take_duration("shutdown_delay", diagnostics),
         fleet,
         alert: alerts::parse_alerts(table.take_section("alert", diagnostics), diagnostics),
         evict: eviction::parse_hooks(&mut table, diagnostics),

@@ -5,6 +5,7 @@
 mod cluster;
 mod drain;
 mod drain_tracker;
+mod readiness;
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -17,6 +18,7 @@ pub use self::cluster::{
 };
 pub use self::drain::{DrainProgress, format_client_count};
 pub use self::drain_tracker::{DrainInputs, DrainTracker, SteeringDrainTiming};
+pub use self::readiness::Withdrawal;
 use crate::observability::alert::summary::{ActiveProblem, ProblemSummary};
 
 /// A string from a fixed set of values.
@@ -43,6 +45,10 @@ pub struct ServerStatus {
     pub repository: Option<RepositoryStatus>,
     /// Whether the server is waiting for its first probe results.
     pub warming: bool,
+    /// The operator's request that makes `/readyz` fail, if any.
+    pub withdrawn: Option<Withdrawal>,
+    /// Whether the server is waiting for `shutdown_delay` to pass before it stops.
+    pub shutting_down: bool,
     /// For how many seconds the server has considered itself isolated.
     pub doubting_s: Option<u64>,
     /// How many seconds probes and verdicts are delayed, if the delay is significant.

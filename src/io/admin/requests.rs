@@ -22,6 +22,10 @@ pub enum ChangeRequest {
     DeleteRecords(RecordQuery),
     /// Pin an earlier commit, or resume following the branch.
     Rollback(RollbackRequest),
+    /// Make `/readyz` fail.
+    Withdraw(WithdrawalRequest),
+    /// Undo a withdrawal.
+    Announce(WithdrawalRequest),
     /// Start a drill.
     StartDrill(DrillRequest),
     /// Stop a drill.
@@ -154,6 +158,16 @@ pub struct RollbackRequest {
     /// rejected.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub accept_losses: bool,
+}
+
+/// The body of `POST /withdrawal`, or the query of `DELETE /withdrawal`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct WithdrawalRequest {
+    /// The operator's name.
+    pub who: String,
+    /// The operator's reason. Required to withdraw the nameserver.
+    pub why: String,
 }
 
 /// A request to start a drill, from `steerdns drill --real` or the API.

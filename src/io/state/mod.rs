@@ -22,6 +22,7 @@ mod quarantine;
 mod removal_baseline;
 mod serials;
 mod verdicts;
+mod withdrawal;
 
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
@@ -65,6 +66,7 @@ pub use removal_baseline::{
 };
 pub use serials::{SERIALS_FILE, read_serials, write_serials};
 pub use verdicts::{VERDICTS_FILE, read_verdicts, write_verdicts};
+pub use withdrawal::{WITHDRAWAL_FILE, read_withdrawal, write_withdrawal};
 
 use crate::clock::duration_to_millis;
 use steerdns_core::base::private_dir;
@@ -74,7 +76,7 @@ use steerdns_core::health::target_status::MAX_VERDICT_AGE;
 
 /// All files that must be preserved, in addition to those in [`KEYS_DIR`]. Anything else in the state
 /// directory can be rebuilt or is not ours.
-pub const PERSISTENT_FILES: [&str; 18] = [
+pub const PERSISTENT_FILES: [&str; 19] = [
     VERDICTS_FILE,
     COOKIE_SECRET_FILE,
     SERIALS_FILE,
@@ -93,6 +95,7 @@ pub const PERSISTENT_FILES: [&str; 18] = [
     journal::JOURNAL_FILE,
     parent_ds::PARENT_DS_FILE,
     path_baselines::FILE,
+    WITHDRAWAL_FILE,
 ];
 /// The maximum size of a state file: about 200,000 verdicts or baselines, or 100,000 alerts.
 const MAX_FILE_BYTES: usize = 64 << 20;

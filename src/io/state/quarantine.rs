@@ -10,7 +10,7 @@ use super::{
     FLEET_COMMANDS_FILE, FLEET_STATE_FILE, LEGACY_CHALLENGES_FILE, SERIALS_FILE, VERDICTS_FILE, demand,
     parent_ds, path_baselines, read_alerts, read_commits, read_cookie_secret, read_evictions, read_failbacks,
     read_fleet_commands, read_fleet_state, read_legacy_challenges, read_parent_ds, read_serials,
-    read_verdicts,
+    read_verdicts, withdrawal,
 };
 
 /// A corrupt state file that was found at startup.
@@ -31,7 +31,7 @@ type StateFileCheck = fn(&Path, SystemTime) -> Result<(), String>;
 /// The files checked at startup, each with its check and with the impact on operators if it is corrupt.
 /// Overrides are excluded because the valid entries of a corrupt file are still used. Fleet credentials are
 /// excluded because quarantining them would not help.
-const CHECKED_FILES: [(&str, StateFileCheck, Option<&str>); 13] = [
+const CHECKED_FILES: [(&str, StateFileCheck, Option<&str>); 14] = [
     (VERDICTS_FILE, |state_dir, now| read_verdicts(state_dir, now).map(drop), None),
     (
         SERIALS_FILE,
@@ -63,6 +63,11 @@ const CHECKED_FILES: [(&str, StateFileCheck, Option<&str>); 13] = [
         LEGACY_CHALLENGES_FILE,
         |state_dir, now| read_legacy_challenges(state_dir, now).map(drop),
         Some("the stored ACME challenges are lost; rerun any ACME clients that are waiting for them"),
+    ),
+    (
+        withdrawal::WITHDRAWAL_FILE,
+        |state_dir, _| withdrawal::read_withdrawal(state_dir).map(drop),
+        Some("if this nameserver was withdrawn, it reports ready again; repeat `steerdns withdraw`"),
     ),
     (parent_ds::PARENT_DS_FILE, |state_dir, _| read_parent_ds(state_dir).map(drop), None),
     (demand::FILE, |state_dir, now| demand::read_demand(state_dir, now).map(drop), None),

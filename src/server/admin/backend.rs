@@ -7,6 +7,7 @@ use std::time::Instant;
 use async_trait::async_trait;
 use serde_json::Value;
 
+use super::withdrawal::{announce_server, withdraw_server};
 use super::world_map::WorldMapBuilder;
 use crate::context::ServerContext;
 use crate::fleet::histories::read_local_page;
@@ -84,6 +85,8 @@ impl ServerBackend {
             ChangeRequest::DeleteRecords(query) => handle.updates.delete_records(&query, audit).await?,
             ChangeRequest::Rollback(request) => handle.roll_back(request, audit).await?,
             ChangeRequest::RemoveServer(request) => handle.remove_server(&request, audit).await?,
+            ChangeRequest::Withdraw(request) => withdraw_server(&self.context, &request, audit).await?,
+            ChangeRequest::Announce(request) => announce_server(&self.context, &request, audit).await?,
             ChangeRequest::StartDrill(request) => {
                 let description = start_drill(&request, audit, handle, &self.addresses).await?;
                 return Ok(ChangeResponse::DrillStarted(description));
@@ -124,11 +127,12 @@ impl AdminBackend for ServerBackend {
         text
     }
 
-    /// Fails until the first health checks after startup have finished.
+    /// Fails during the first health checks after startup, while an operator has withdrawn this nameserver,
+    /// and during the delay before a shutdown.
     fn check_ready(&self) -> Result<(), AdminError> {
-        match self.context.snapshot_cell.load().is_warming_up {
-            true => Err(AdminError::unavailable("not ready: waiting for the initial health checks")),
-            false => Ok(()),
+        match self.context.stats.readiness().failure_cause(&self.context.snapshot_cell.load()) {
+            Some(cause) => Err(AdminError::unavailable(format!("not ready: {cause}"))),
+            None => Ok(()),
         }
     }
 

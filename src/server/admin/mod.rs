@@ -3,6 +3,7 @@
 
 pub(crate) mod audit_log;
 pub(crate) mod backend;
+mod withdrawal;
 pub(crate) mod world_map;
 
 use std::net::SocketAddr;

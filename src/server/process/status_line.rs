@@ -19,6 +19,9 @@ pub(crate) fn format_status_line(snapshot: &Snapshot, stats: &ServerStats) -> St
     if targets > 0 {
         line += &format!("; {up_count} of {} up", format_count(targets, "target"));
     }
+    if let Some(cause) = stats.readiness().failure_cause(snapshot).filter(|_| !snapshot.is_warming_up) {
+        line += &format!("; not ready ({cause})");
+    }
     let now = Instant::now();
     let summary = stats.alerts().summarize_problems(snapshot, now, stats.to_unix_time(now));
     if summary.problem_count() > 0 {

@@ -49,6 +49,7 @@ impl ServerStats {
         self.write_kernel_drops(&mut text);
         self.udp.write_metrics(&mut text);
         self.health.write_metrics(&mut text);
+        self.readiness.write_metrics(&mut text, snapshot);
         self.write_reload_metrics(&mut text);
         let builtin = self.geo_sources().builtin();
         write_geoip_metrics(&mut text, &lock_ignore_poison(&self.database_ages), builtin);

@@ -3,6 +3,7 @@
 pub(crate) mod encrypted;
 pub(crate) mod evictions;
 mod metrics;
+pub(crate) mod readiness;
 pub(crate) mod status;
 pub(crate) mod udp;
 pub(crate) mod updates;
@@ -16,6 +17,7 @@ use std::time::{Duration, Instant};
 
 use self::encrypted::EncryptedStats;
 use self::evictions::EvictionStats;
+use self::readiness::ReadinessState;
 use self::udp::UdpStats;
 use self::updates::UpdateStats;
 use self::write_errors::WriteErrorTracker;
@@ -107,6 +109,8 @@ pub struct ServerStats {
     alerts: Arc<ActiveAlerts>,
     /// The progress of `drain` and `down` overrides.
     drain_tracker: Mutex<DrainTracker>,
+    /// Why `/readyz` fails, if it does.
+    readiness: ReadinessState,
     /// Eviction counters.
     evictions: EvictionStats,
     /// The latest events.
@@ -170,6 +174,7 @@ impl ServerStats {
             fetches: Default::default(),
             alerts: Arc::default(),
             drain_tracker: Mutex::new(DrainTracker::new(now)),
+            readiness: ReadinessState::default(),
             evictions: EvictionStats::default(),
             events: Arc::default(),
             dnstap: Arc::default(),
@@ -256,6 +261,11 @@ impl ServerStats {
     /// Returns the current alerts and notification counters.
     pub(crate) fn alerts(&self) -> &Arc<ActiveAlerts> {
         &self.alerts
+    }
+
+    /// Returns the state that decides whether `/readyz` succeeds.
+    pub(crate) fn readiness(&self) -> &ReadinessState {
+        &self.readiness
     }
 
     /// Returns the dnstap message counters.

@@ -60,6 +60,8 @@ impl ServerStats {
             commit: snapshot.commit.as_ref().map(commit),
             repository: self.repository_state().map(|repository| repository_status(&repository)),
             warming: snapshot.is_warming_up,
+            withdrawn: self.readiness.withdrawal(),
+            shutting_down: self.readiness.is_shutting_down(),
             doubting_s: snapshot.isolated_since.map(|since| now.saturating_duration_since(since).as_secs()),
             probes_behind_s: (probe_lag >= LAG_ALERT_THRESHOLD).then_some(probe_lag.as_secs_f64()),
             udp: self.udp.active_engine(),

@@ -48,6 +48,7 @@ pub(super) fn render_problems(status: &ServerStatus, map: Option<&CoverageMap>) 
         div.verdict.well[!has_problems && !status.warming].ill[has_problems] {
             (render_heading(title, "/status"))
             @if !viewers.is_empty() { p { (viewers) "." } }
+            @if let Some(line) = status.describe_unreadiness() { p.refused { (line) "." } }
             @if let Some(map) = map { (render_client_impact(map, has_problems && summary.are_viewers_served())) }
         }
         @if !summary.problems.is_empty() { ol.things { @for problem in &summary.problems { li id=(element_id(problem)) { (render_problem(problem)) } } } }

@@ -122,8 +122,8 @@ async fn get_plan(
     coalescer.get_or_build("plan", move || serialize_json(&backend.plan())).await.map(json_response)
 }
 
-/// Handles `GET /readyz`, the readiness probe. It only reveals whether the initial health checks have
-/// finished, so it needs no authorization: a kubelet sends neither an allowed Host name nor a token.
+/// Handles `GET /readyz`, the readiness probe. It only reveals whether the server is starting, withdrawn or
+/// stopping, so it needs no authorization: a kubelet sends neither an allowed Host name nor a token.
 async fn get_readiness(State(backend): State<SharedBackend>) -> Result<&'static str, ApiError> {
     backend
         .check_ready()

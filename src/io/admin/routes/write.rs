@@ -35,6 +35,7 @@ pub(super) fn routes() -> Router<SharedBackend> {
         .route("/overrides", post_change(parse_override).merge(delete_change(parse_clear_override)))
         .route("/challenges", post_change(parse_challenge).merge(delete_change(parse_remove_challenge)))
         .route("/rollback", post_change(parse_rollback))
+        .route("/withdrawal", post_change(parse_withdraw).merge(delete_change(parse_announce)))
         .route("/records", delete_change(parse_delete_records))
         .route("/fleet/remove", post_change(parse_remove_server))
         .route("/drill", post_change(parse_start_drill).merge(delete_change(parse_stop_drill)))
@@ -114,6 +115,16 @@ fn parse_remove_challenge(params: &mut Value) -> Result<ChangeRequest, Malformed
 /// the branch.
 fn parse_rollback(params: &mut Value) -> Result<ChangeRequest, MalformedRequest> {
     deserialize(params, "rollback", Some("rollback")).map(ChangeRequest::Rollback)
+}
+
+/// Parses the body of `POST /withdrawal` into a request to make `/readyz` fail.
+fn parse_withdraw(params: &mut Value) -> Result<ChangeRequest, MalformedRequest> {
+    deserialize(params, "withdrawal", Some("withdraw")).map(ChangeRequest::Withdraw)
+}
+
+/// Parses the query of `DELETE /withdrawal` into a request to let `/readyz` succeed again.
+fn parse_announce(params: &mut Value) -> Result<ChangeRequest, MalformedRequest> {
+    deserialize(params, "withdrawal", Some("announce")).map(ChangeRequest::Announce)
 }
 
 /// Parses the query of `DELETE /records` into a request to delete the matching dynamic records.

@@ -1,0 +1,73 @@
+//! Executes `steerdns withdraw` and `steerdns announce`, which make `/readyz` fail and succeed again.
+//!
+//! Unlike overrides, these changes are never sent to the fleet, because that would withdraw every nameserver.
+
+use std::sync::Arc;
+
+use crate::context::ServerContext;
+use crate::publishing::requests::shutting_down;
+use crate::traffic::overrides::sanitize_line;
+use steerdns_core::observability::alert::message::format_rfc3339;
+use steerdns_core::observability::status::Withdrawal;
+use steerdns_io::admin::backend::AuditContext;
+use steerdns_io::admin::error::AdminError;
+use steerdns_io::admin::requests::WithdrawalRequest;
+use steerdns_io::clock::unix_now;
+use steerdns_io::state::{self, WITHDRAWAL_FILE};
+
+/// Makes `/readyz` fail until an operator undoes it, and records the request in the audit log. Returns the
+/// message for the operator. Fails if the request has no reason, or if the change cannot be saved.
+pub(super) async fn withdraw_server(
+    context: &ServerContext,
+    request: &WithdrawalRequest,
+    audit: AuditContext,
+) -> Result<String, AdminError> {
+    let (who, why) = (sanitize_line(&request.who), sanitize_line(&request.why));
+    let result = if why.is_empty() {
+        Err(AdminError::invalid("a reason is required (for example, `--reason \"kernel upgrade\"`)"))
+    } else {
+        tracing::warn!(target: "steerdns::server::desks", "{who} withdrew this nameserver ({why})");
+        let withdrawal = Withdrawal { since: format_rfc3339(unix_now()), who, why };
+        context.stats.readiness().replace_withdrawal(Some(withdrawal));
+        let outcome = "withdrew this nameserver; `/readyz` fails until you run `steerdns announce`";
+        save_withdrawal(context, outcome).await
+    };
+    context.audit_log.record_change("withdraw", audit, result).await
+}
+
+/// Undoes `steerdns withdraw`, and records the request in the audit log. Returns the message for the
+/// operator. Fails if the change cannot be saved.
+pub(super) async fn announce_server(
+    context: &ServerContext,
+    request: &WithdrawalRequest,
+    audit: AuditContext,
+) -> Result<String, AdminError> {
+    let outcome = if context.stats.readiness().replace_withdrawal(None).is_some() {
+        let who = sanitize_line(&request.who);
+        tracing::info!(target: "steerdns::server::desks", "{who} announced this nameserver again");
+        "this nameserver is no longer withdrawn"
+    } else {
+        "this nameserver was not withdrawn"
+    };
+    let result = save_withdrawal(context, outcome).await;
+    context.audit_log.record_change("announce", audit, result).await
+}
+
+/// Saves whether this nameserver is withdrawn, and waits for the first write attempt. Returns `outcome`, the
+/// message for the operator, or an error that includes it.
+async fn save_withdrawal(context: &ServerContext, outcome: &str) -> Result<String, AdminError> {
+    let (stats, state_dir) = (Arc::clone(&context.stats), context.state_dir.clone());
+    // Read the state at the time of writing, so that concurrent requests cannot leave an outdated file.
+    let write = move || {
+        let withdrawal = stats.readiness().withdrawal();
+        state::write_withdrawal(&state_dir, withdrawal.as_ref()).map_err(|error| error.to_string())
+    };
+    let state_writer = Arc::clone(&context.state_writer);
+    match tokio::task::spawn_blocking(move || state_writer.write_blocking(WITHDRAWAL_FILE, write)).await {
+        Ok(Ok(())) => Ok(outcome.into()),
+        Ok(Err(error)) => Err(AdminError::storage(format!(
+            "{outcome}, but a restart would undo the change because it could not be saved: {error}"
+        ))),
+        Err(_) => Err(shutting_down()),
+    }
+}
