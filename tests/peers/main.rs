@@ -13,6 +13,8 @@ mod support;
 mod acme;
 mod acme_update;
 mod alerts;
+#[cfg(target_os = "linux")]
+mod anycast;
 mod cargo_install;
 mod cdn;
 mod chaos;
