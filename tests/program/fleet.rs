@@ -122,6 +122,18 @@ fn commands_replicate_to_all_nameservers_including_one_that_was_offline() {
 }
 
 #[test]
+fn withdrawal_is_not_replicated() {
+    let fleet = TestFleet::start(2, "");
+    fleet.servers[0].cli_stdout(&["withdraw", "--why", "kernel upgrade"]);
+    // A later change has reached the other nameserver when this command returns.
+    let output = fleet.servers[0].cli_stdout(&["drain", "sin-1", "--why", "disk"]);
+    assert!(output.ends_with("both nameservers in the fleet\n"), "{output}");
+    let withdrawn: Vec<f64> =
+        fleet.servers.iter().map(|server| server.metric("steerdns_withdrawn")).collect();
+    assert_eq!(withdrawn, [1.0, 0.0]);
+}
+
+#[test]
 fn drain_waits_for_a_nameserver_that_lacks_the_override() {
     let mut fleet = TestFleet::start(2, "");
     fleet.wait_for_answers(&["192.0.2.11", "192.0.2.12"]);

@@ -31,6 +31,7 @@ mod query_log;
 mod query_loop;
 mod readiness;
 mod receivers;
+mod redaction;
 mod rejected_updates;
 mod reload;
 mod segment_mismatch;
