@@ -1,6 +1,6 @@
 //! DNS transports: they move messages between sockets and a single query handler. `hickory`, `http` and
-//! `quic` also decode messages. The others read only the header, the length prefix on streams, and the
-//! question of a client whose address is unknown (`acl`).
+//! `quic` also decode messages. The others read only the header, the length prefix on streams, a load
+//! balancer's PROXY protocol header, and the question of a client whose address is unknown (`acl`).
 //!
 //! ```text
 //! listen::bind_listeners(address, …) -> sockets, each read by one worker thread

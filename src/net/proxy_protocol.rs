@@ -7,15 +7,23 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::net::TcpStream;
 
+use steerdns_core::authority::answer::query_tap::ExchangeEndpoints;
+use steerdns_core::authority::answer::worker::Transport;
 use steerdns_core::topology::geo::location::Prefix;
 
-/// The start of a PROXY protocol v2 header. Neither TLS nor HTTP starts this way.
+/// The start of a PROXY protocol v2 header. No TLS handshake, HTTP request or DNS query starts this way.
 const V2_SIGNATURE: [u8; 12] = *b"\r\n\r\n\0\r\nQUIT\n";
+/// The version and command byte of a v2 header that a proxy sends on its own behalf, as in a health check.
+const V2_LOCAL: u8 = 0x20;
+/// The version and command byte of a v2 header that a proxy sends on behalf of a client.
+const V2_PROXY: u8 = 0x21;
 /// The start of a PROXY protocol v1 header.
 const V1_SIGNATURE: &[u8] = b"PROXY ";
 /// The maximum length of a v1 header in bytes. Proxies send it in one write, so a single read returns all of
 /// it.
 const V1_MAX_HEADER_LEN: usize = 107;
+/// The length of the fixed part of a v2 header: signature, version and command, family, and payload length.
+const V2_FIXED_LEN: usize = 16;
 /// The maximum number of bytes after the fixed part of a v2 header: addresses and proxy-specific extensions.
 const V2_MAX_PAYLOAD_LEN: usize = 1024;
 
@@ -37,7 +45,37 @@ pub(crate) async fn read_proxy_header(stream: &mut TcpStream) -> io::Result<Opti
         return parse_v1_line(&peeked[V1_SIGNATURE.len()..end])
             .ok_or_else(|| io::ErrorKind::InvalidData.into());
     }
-    if peeked.first() == V2_SIGNATURE.first() { read_v2_header(stream).await } else { Ok(None) }
+    // Compare all bytes that have arrived, because the length prefix of a DNS message can match the first.
+    let is_v2 = len > 0 && V2_SIGNATURE.starts_with(&peeked[..len.min(V2_SIGNATURE.len())]);
+    if is_v2 { read_v2_header(stream).await } else { Ok(None) }
+}
+
+/// Prepares the UDP datagram in the first `len` bytes of `buf` for answering, and returns the length and the
+/// endpoints of its DNS query. `endpoints` are those of the datagram, whose sender gets the response.
+///
+/// If the sender is a load balancer in `proxies`, removes any PROXY protocol v2 header from `buf`, takes the
+/// client's address from it, and sets the transport to [`Transport::ProxiedUdp`]. Returns `None` if that
+/// header is invalid. Datagrams from other senders are unchanged.
+#[inline]
+pub(crate) fn unwrap_datagram(
+    proxies: &[Prefix],
+    buf: &mut [u8],
+    len: usize,
+    endpoints: ExchangeEndpoints,
+) -> Option<(usize, ExchangeEndpoints)> {
+    if proxies.is_empty() || !is_in_networks(endpoints.peer.ip(), proxies) {
+        return Some((len, endpoints));
+    }
+    let endpoints = ExchangeEndpoints { transport: Transport::ProxiedUdp, ..endpoints };
+    let datagram = buf.get_mut(..len)?;
+    if !datagram.starts_with(&V2_SIGNATURE) {
+        return Some((len, endpoints));
+    }
+    let (fixed, rest) = datagram.split_first_chunk::<V2_FIXED_LEN>()?;
+    let payload = rest.get(..parse_v2_payload_len(fixed)?)?;
+    let (client, header_len) = (parse_v2_client(fixed, payload)?, V2_FIXED_LEN + payload.len());
+    datagram.copy_within(header_len.., 0);
+    Some((len - header_len, ExchangeEndpoints { peer: client.unwrap_or(endpoints.peer), ..endpoints }))
 }
 
 /// Parses the client's address from a PROXY protocol v1 header after its signature, such as
@@ -55,27 +93,33 @@ fn parse_v1_line(line: &[u8]) -> Option<Option<SocketAddr>> {
 /// Reads a PROXY protocol v2 header and returns the client's address, or `None` for a LOCAL command or a
 /// non-IP family.
 async fn read_v2_header(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Option<SocketAddr>> {
-    let mut fixed = [0; 16];
+    let mut fixed = [0; V2_FIXED_LEN];
     stream.read_exact(&mut fixed).await?;
-    let [signature @ .., command, family, high, low] = fixed;
+    let mut payload = vec![0; parse_v2_payload_len(&fixed).ok_or(io::ErrorKind::InvalidData)?];
+    stream.read_exact(&mut payload).await?;
+    parse_v2_client(&fixed, &payload).ok_or_else(|| io::ErrorKind::InvalidData.into())
+}
+
+/// Returns how many bytes of a PROXY protocol v2 header follow its `fixed` part. Returns `None` if the
+/// signature, version or command is invalid, or the header is too long.
+fn parse_v2_payload_len(fixed: &[u8; V2_FIXED_LEN]) -> Option<usize> {
+    let [signature @ .., command, _, high, low] = *fixed;
     let len = usize::from(u16::from_be_bytes([high, low]));
-    if signature != V2_SIGNATURE || command >> 4 != 2 || len > V2_MAX_PAYLOAD_LEN {
-        return Err(io::ErrorKind::InvalidData.into());
-    }
-    let mut addresses = vec![0; len];
-    stream.read_exact(&mut addresses).await?;
-    // LOCAL: the proxy's own health check.
-    if command & 15 == 0 {
-        return Ok(None);
-    }
-    let port = |offset: usize| Some(u16::from_be_bytes(*addresses.get(offset..)?.first_chunk()?));
-    let client = match family >> 4 {
-        1 => addresses.first_chunk::<4>().map(|bytes| IpAddr::from(Ipv4Addr::from(*bytes))).zip(port(8)),
-        2 => addresses.first_chunk::<16>().map(|bytes| IpAddr::from(Ipv6Addr::from(*bytes))).zip(port(32)),
-        _ => return Ok(None),
+    let is_valid = signature == V2_SIGNATURE && matches!(command, V2_LOCAL | V2_PROXY);
+    (is_valid && len <= V2_MAX_PAYLOAD_LEN).then_some(len)
+}
+
+/// Parses the client's address from the `fixed` part of a PROXY protocol v2 header and the `payload` after
+/// it. Returns `None` if the payload is too short, and `Some(None)` for a LOCAL command or a non-IP family.
+fn parse_v2_client(fixed: &[u8; V2_FIXED_LEN], payload: &[u8]) -> Option<Option<SocketAddr>> {
+    let [.., command, family, _, _] = *fixed;
+    let (client, port_offset) = match (command, family >> 4) {
+        (V2_PROXY, 1) => (IpAddr::from(Ipv4Addr::from(*payload.first_chunk::<4>()?)), 8),
+        (V2_PROXY, 2) => (IpAddr::from(Ipv6Addr::from(*payload.first_chunk::<16>()?)), 32),
+        _ => return Some(None),
     };
-    let client = client.map(|(client, port)| Some((client.to_canonical(), port).into()));
-    client.ok_or_else(|| io::ErrorKind::InvalidData.into())
+    let port = u16::from_be_bytes(*payload.get(port_offset..)?.first_chunk()?);
+    Some(Some(SocketAddr::new(client.to_canonical(), port)))
 }
 
 /// Returns the client from the values of `Forwarded` headers: the last address that is not in `proxies`,
@@ -175,6 +219,42 @@ mod tests {
             parse_v2_bytes(&encode_v2_header(0x21, 0x11, &v4)[..20]).await,
             Err(io::ErrorKind::UnexpectedEof)
         );
+    }
+
+    /// Passes `datagram` from `sender` to a server that trusts the load balancer 10.0.0.1. Returns the DNS
+    /// query, its client and its transport, or `None` if the datagram is dropped.
+    fn unwrap_from(sender: &str, datagram: &[u8]) -> Option<(Vec<u8>, String, Transport)> {
+        let (peer, local) = (sender.parse().unwrap(), "10.0.0.53:53".parse().unwrap());
+        let endpoints = ExchangeEndpoints { peer, local, transport: Transport::Udp };
+        // A receive buffer has bytes of earlier datagrams after the current one.
+        let mut buf = [datagram, &[0; 64]].concat();
+        let proxies = [Prefix::parse("10.0.0.1/32").unwrap()];
+        let (len, endpoints) = unwrap_datagram(&proxies, &mut buf, datagram.len(), endpoints)?;
+        Some((buf[..len].to_vec(), endpoints.peer.to_string(), endpoints.transport))
+    }
+
+    #[test]
+    fn datagram_header_is_removed_only_for_listed_load_balancers() {
+        // The addresses and ports, followed by an extension of type 0xe0.
+        let payload = [198, 51, 100, 7, 192, 0, 2, 1, 0x30, 0x39, 0, 53, 0xe0, 0, 1, 9];
+        let header = encode_v2_header(0x21, 0x12, &payload);
+        let with_query = |header: &[u8]| [header, b"query"].concat();
+        let proxied = |client: &str| Some((b"query".to_vec(), client.to_owned(), Transport::ProxiedUdp));
+        assert_eq!(unwrap_from("10.0.0.1:7", &with_query(&header)), proxied("198.51.100.7:12345"));
+        for without_client in [encode_v2_header(0x20, 0, &[]), encode_v2_header(0x20, 0x12, &payload), vec![]]
+        {
+            assert_eq!(unwrap_from("10.0.0.1:7", &with_query(&without_client)), proxied("10.0.0.1:7"));
+        }
+        assert_eq!(
+            unwrap_from("10.0.0.2:7", &with_query(&header)),
+            Some((with_query(&header), "10.0.0.2:7".to_owned(), Transport::Udp))
+        );
+        for len in V2_SIGNATURE.len()..header.len() {
+            assert_eq!(unwrap_from("10.0.0.1:7", &header[..len]), None, "truncated to {len} bytes");
+        }
+        for invalid in [encode_v2_header(0x22, 0x12, &payload), encode_v2_header(0x21, 0x22, &payload)] {
+            assert_eq!(unwrap_from("10.0.0.1:7", &with_query(&invalid)), None);
+        }
     }
 
     #[test]

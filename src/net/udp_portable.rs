@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use crate::deferred::SlowPathJob;
 use crate::handler::{CachedClock, HandlerContext, QueryAction};
+use crate::proxy_protocol::unwrap_datagram;
 use steerdns_core::authority::answer::counters::{QueryCounters, QueryEvent};
 use steerdns_core::authority::answer::query_tap::ExchangeEndpoints;
 use steerdns_core::authority::answer::worker::{Transport, Worker};
@@ -55,6 +56,11 @@ pub fn serve(
         let snapshot = handler.snapshot_cell.load();
         let buf = &mut buffer[..BUFFER_LEN];
         let endpoints = ExchangeEndpoints { peer, local, transport: Transport::Udp };
+        let proxies = &snapshot.plan.settings.proxy_networks;
+        let Some((len, endpoints)) = unwrap_datagram(proxies, buf, len, endpoints) else {
+            counters.counts[QueryEvent::Dropped].increment();
+            continue;
+        };
         match handler.handle_query(&snapshot, &mut worker, counters, now, buf, len, endpoints) {
             QueryAction::Discard | QueryAction::Transfer(_) => {} // UDP carries no zone transfers
             QueryAction::Respond(len) => {

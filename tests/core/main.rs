@@ -58,6 +58,7 @@ mod partly_failing;
 mod path_quality;
 mod prediction;
 mod probe_properties;
+mod proxied_udp;
 mod quorum;
 mod replication;
 mod rerank;

@@ -42,6 +42,8 @@ mod init_checks;
 mod key_files;
 mod learn;
 mod listeners;
+#[cfg(target_os = "linux")]
+mod load_balancers;
 mod media_servers;
 mod packaging;
 mod probing;

@@ -17,6 +17,7 @@ use crate::support::dns_client::{TestQuery, TestResponse};
 use crate::support::fixture::{GERMANY, SERVICES_TOML, SINGAPORE, ServerFixture, ZONE_TEXT, play_query};
 use crate::support::frames::TestFrame;
 use crate::support::programs::{ChildProcess, are_installed};
+use crate::support::proxy_protocol::query_with_header;
 use crate::support::server_process::{ServerProcess, udp_exchange, wait_until, wait_until_equal};
 
 /// Addresses on `lo`, as with anycast.
@@ -110,6 +111,23 @@ fn assert_engines_agree(veth: &VethPair, listen: &[&str], size: u16) -> (ServerF
         0.0
     );
     (fixture, served)
+}
+
+#[test]
+fn proxy_protocol_header_sets_the_location_but_grants_no_permission() {
+    run_with_veth(1, |veth| {
+        let fixture = xdp_fixture(&[SERVER_V4], "[proxy_protocol]\nallow = [\"10.97.0.2\"]\n");
+        let served = fixture.start_warm_server();
+        let balancer = veth.connect_client(SERVER_V4);
+        for (client, cluster_network) in [("11.16.1.9", "203.0.113."), ("11.0.1.9", "192.0.2.")] {
+            let response = query_with_header(&balancer, client, &zone_query("play.", "A"));
+            assert!(response.addresses()[0].to_string().starts_with(cluster_network), "{client}");
+        }
+        assert!(
+            query_with_header(&balancer, "127.0.0.1", &zone_query("_why.play.", "TXT")).answers().is_empty()
+        );
+        assert_eq!(xdp_packet_count(&served), 3.0);
+    });
 }
 
 #[test]

@@ -27,6 +27,8 @@ mod last_good;
 mod map_cache;
 mod overrides;
 mod permissions;
+#[cfg(target_os = "linux")]
+mod proxy_protocol;
 mod query_log;
 mod query_loop;
 mod readiness;

@@ -23,6 +23,7 @@ pub mod peers;
 pub mod ports;
 pub mod probing;
 pub mod programs;
+pub mod proxy_protocol;
 pub mod sample_queries;
 pub mod scenario;
 pub mod schema;

@@ -76,6 +76,13 @@ pub(super) static ROOT: TableSchema = TableSchema::new(&[
     optional_key("udp", ValueType::Table(&UDP), "", "Settings for DNS over UDP."),
     optional_key("tcp", ValueType::Table(&TCP), "", "Settings for DNS over TCP (RFC 7766)."),
     optional_key(
+        "proxy_protocol",
+        ValueType::Table(&PROXY_PROTOCOL),
+        "",
+        "Settings for load balancers that forward DNS over UDP and TCP with the PROXY protocol. See \
+         [Security](security.md).",
+    ),
+    optional_key(
         "https",
         ValueType::Table(&HTTPS),
         "",
@@ -274,6 +281,15 @@ static TCP: TableSchema = TableSchema::new(&[
     ),
 ]);
 
+static PROXY_PROTOCOL: TableSchema = TableSchema::new(&[optional_key(
+    "allow",
+    List(&NETWORK),
+    "[]",
+    "Addresses or networks of load balancers that can pass on the client's address to the `listen` \
+     addresses, using the PROXY protocol (version 1 or 2 over TCP, version 2 over UDP). Over UDP, the \
+     client's address is used for routing but grants no permissions.",
+)]);
+
 static HTTPS: TableSchema = TableSchema::new(&[
     optional_key(
         "listen",
@@ -437,6 +453,14 @@ static RRL: TableSchema = TableSchema::new(&[
         List(&NETWORK),
         LOOPBACK,
         "Networks that are exempt from rate limiting. Add high-volume resolvers to this list.",
+    ),
+    optional_key(
+        "proxy_rate",
+        Integer(0, 10_000_000),
+        "50000",
+        "Maximum number of responses per second that each UDP thread sends to the load balancers in \
+         `[proxy_protocol]`, for all their clients together. This limits the effect of forged PROXY \
+         protocol headers. Set this to 0 to disable this limit.",
     ),
 ]);
 

@@ -8,6 +8,7 @@ pub mod fleet;
 pub mod git;
 pub mod https;
 pub mod logs;
+mod proxy_protocol;
 pub(crate) mod rrl_cookies;
 pub mod transfers;
 pub mod udp;
@@ -25,6 +26,7 @@ use self::fleet::{FleetConfig, parse_fleet};
 use self::git::{GitConfig, parse_git};
 use self::https::{HttpsConfig, TlsIdentityFiles, parse_https};
 use self::logs::{DnstapConfig, LogConfig};
+use self::proxy_protocol::parse_proxy_protocol;
 use self::rrl_cookies::{CookiesSection, RrlSection};
 use self::transfers::{RawTransferConfig, RawTsigKey, RawTsigSecret, parse_transfer, parse_tsig_key};
 use self::udp::{UdpConfig, parse_udp};
@@ -60,6 +62,8 @@ pub struct ServerConfig {
     pub udp: UdpConfig,
     /// TCP settings.
     pub tcp: TcpConfig,
+    /// The networks of the load balancers that may send a PROXY protocol header on plain DNS.
+    pub proxy_allow: Vec<Prefix>,
     /// The encrypted listeners, if any.
     pub https: Option<SpannedValue<HttpsConfig>>,
     /// Maximum UDP response size, in bytes. The default avoids fragmentation (RFC 9715).
@@ -302,12 +306,16 @@ fn parse_root_table(
         validate_dedicated_state_dir(&state, Path::new(&*source.path), local_zones, diagnostics);
     }
     let (isolation, resolvers) = parse_health(table.take_section("health", diagnostics), diagnostics);
+    let udp = parse_udp(table.take_section("udp", diagnostics), diagnostics);
+    let proxy_allow =
+        parse_proxy_protocol(table.take_section("proxy_protocol", diagnostics), udp.engine, diagnostics);
     let server = ServerConfig {
         zones,
         state: state.value,
         nsid: table.take("nsid").and_then(|value| parse_nsid(&value, diagnostics)),
-        udp: parse_udp(table.take_section("udp", diagnostics), diagnostics),
+        udp,
         tcp: parse_tcp(table.take_section("tcp", diagnostics), diagnostics),
+        proxy_allow,
         https,
         edns_size: parse_edns_size(table.take_section("edns", diagnostics), diagnostics),
         ecs_distrust: parse_ecs_distrust(table.take_section("ecs", diagnostics), diagnostics),

@@ -21,6 +21,8 @@ pub struct RrlSection {
     pub ipv6_prefix_len: u8,
     /// Networks that are exempt from the limit.
     pub allow: Vec<Prefix>,
+    /// Responses per second that each UDP thread may send to load balancers; 0 disables this limit.
+    pub proxy_rate: u32,
 }
 
 /// The `[cookies]` settings: DNS cookies.
@@ -41,6 +43,7 @@ pub(crate) fn parse_rrl(mut table: TableReader<'_>, diagnostics: &mut Vec<Diagno
         ipv4_prefix_len: table.take_integer("ipv4", diagnostics),
         ipv6_prefix_len: table.take_integer("ipv6", diagnostics),
         allow: take_prefix_list(&mut table, "allow", diagnostics),
+        proxy_rate: table.take_integer("proxy_rate", diagnostics),
     };
     table.finish(diagnostics);
     rrl

@@ -277,9 +277,11 @@ fn build_server_settings(
         payload_max: server.edns_size,
         ecs_distrust: server.ecs_distrust.clone(),
         why_networks: server.explain_allow.clone(),
+        proxy_networks: server.proxy_allow.clone(),
         cookies: CookieSecrets::new(cookies),
-        rrl: (rrl.rate > 0).then(|| {
-            RrlConfig::new(rrl.rate, rrl.slip, rrl.ipv4_prefix_len, rrl.ipv6_prefix_len, rrl.allow.clone())
+        rrl: (rrl.rate > 0).then(|| RrlConfig {
+            proxied_per_s: (rrl.proxy_rate > 0).then_some(rrl.proxy_rate),
+            ..RrlConfig::new(rrl.rate, rrl.slip, rrl.ipv4_prefix_len, rrl.ipv6_prefix_len, rrl.allow.clone())
         }),
         keepalive_100ms: u16::try_from(server.tcp.idle_timeout.as_millis() / 100).unwrap_or(u16::MAX),
         keys,

@@ -95,18 +95,20 @@ impl DnstapSender {
         let endpoints = &exchange.endpoints;
         let (query_time, response_time) =
             (to_unix_time(exchange.received_at), to_unix_time(exchange.answered_at));
+        // A message has one address family, but a proxy may forward an IPv6 client over IPv4, or vice versa.
+        let is_same_family = endpoints.peer.is_ipv4() == endpoints.local.is_ipv4();
         let common = DnstapMessage {
             kind: AUTH_QUERY,
             socket_family: Some(if endpoints.peer.is_ipv4() { 1 } else { 2 }),
             socket_protocol: Some(match endpoints.transport {
-                Transport::Udp => 1,
+                Transport::Udp | Transport::ProxiedUdp => 1,
                 Transport::Tcp => 2,
                 Transport::Tls | Transport::LegacyTls => 3,
                 Transport::Https => 4,
                 Transport::Quic => 7,
             }),
             query_address: Some(ip_to_bytes(endpoints.peer.ip())),
-            response_address: Some(ip_to_bytes(endpoints.local.ip())),
+            response_address: is_same_family.then(|| ip_to_bytes(endpoints.local.ip())),
             query_port: Some(endpoints.peer.port().into()),
             response_port: Some(endpoints.local.port().into()),
             query_time_sec: Some(query_time.as_secs()),

@@ -2,6 +2,7 @@
 //! the listener uses them, then serves DNS or HTTP.
 
 use std::io;
+use std::net::IpAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,8 +15,9 @@ use tokio_rustls::TlsAcceptor;
 use super::AcceptorState;
 use super::connection::{CloseReason, DnsConnection};
 use super::connection_table::ConnectionSlot;
+use crate::handler::HandlerContext;
 use crate::http::{self, HttpConnectionContext, HttpListenerConfig};
-use crate::proxy_protocol;
+use crate::proxy_protocol::{is_in_networks, read_proxy_header};
 use steerdns_core::authority::answer::counters::QueryCounters;
 use steerdns_core::authority::answer::query_tap::ExchangeEndpoints;
 use steerdns_core::authority::answer::worker::Transport;
@@ -39,24 +41,28 @@ pub enum StreamProtocol {
 }
 
 impl StreamProtocol {
-    /// Returns the networks of the proxies that this listener trusts to report their clients' IP addresses.
-    /// There are none for plain DNS over TCP.
-    pub(super) fn trusted_proxies(&self) -> &[Prefix] {
+    /// Returns whether this listener trusts `peer` to report its clients' IP addresses. For plain DNS over
+    /// TCP, a reload can change the trusted proxies, so they come from the current snapshot in `handler`.
+    pub(super) fn is_trusted_proxy(&self, peer: IpAddr, handler: &HandlerContext) -> bool {
         match self {
-            StreamProtocol::Tcp => &[],
-            StreamProtocol::Tls(_, proxies) => proxies,
-            StreamProtocol::Http(_, http_config) => &http_config.proxies,
+            StreamProtocol::Tcp => {
+                is_in_networks(peer, &handler.snapshot_cell.load().plan.settings.proxy_networks)
+            }
+            StreamProtocol::Tls(_, proxies) => is_in_networks(peer, proxies),
+            StreamProtocol::Http(_, http_config) => is_in_networks(peer, &http_config.proxies),
         }
     }
 }
 
 /// Handles any PROXY protocol header and TLS handshake on an accepted connection, then serves `protocol` (DNS
 /// over TCP or TLS, or HTTP) until the connection closes. Returns why it closed. `slot` is the connection's
-/// entry in the table of open connections.
+/// entry in the table of open connections. A header is read only if `is_proxy` says that the peer is a trusted
+/// proxy.
 pub(super) async fn serve_connection(
     mut socket: TcpStream,
     mut endpoints: ExchangeEndpoints,
     protocol: StreamProtocol,
+    is_proxy: bool,
     counters: Arc<QueryCounters>,
     state: &AcceptorState,
     slot: &ConnectionSlot,
@@ -64,9 +70,8 @@ pub(super) async fn serve_connection(
     let (limits, draining) = (&state.limits, state.draining.clone());
     let deadline = slot.last_active.get() + HANDSHAKE_TIMEOUT.min(limits.idle_timeout);
     let mut client = None;
-    let is_proxy = proxy_protocol::is_in_networks(endpoints.peer.ip(), protocol.trusted_proxies());
     if is_proxy {
-        match timeout_at(deadline, proxy_protocol::read_proxy_header(&mut socket)).await {
+        match timeout_at(deadline, read_proxy_header(&mut socket)).await {
             Ok(Ok(reported)) => client = reported,
             Ok(Err(_)) => return CloseReason::HandshakeFailed,
             Err(_) => return CloseReason::Idle,

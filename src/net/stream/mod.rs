@@ -29,7 +29,6 @@ use self::connection_table::ConnectionTable;
 pub(crate) use self::connection_table::client_key;
 pub(crate) use self::responder::{ThreadResponder, answer_single_query};
 use crate::handler::HandlerContext;
-use crate::proxy_protocol::is_in_networks;
 use steerdns_core::authority::answer::counters::QueryCounters;
 use steerdns_core::authority::answer::query_tap::ExchangeEndpoints;
 use steerdns_core::authority::answer::worker::{Transport, Worker};
@@ -236,7 +235,8 @@ async fn accept_connections(
         // Responses are written in one piece, so Nagle's algorithm would only add delay.
         let _ = socket.set_nodelay(true);
         let mut limits = state.limits;
-        if is_in_networks(peer.ip(), protocol.trusted_proxies()) {
+        let is_proxy = protocol.is_trusted_proxy(peer.ip(), state.responder.borrow().handler_context());
+        if is_proxy {
             // All clients behind a proxy share its address.
             limits.max_per_client = limits.max_connections;
         }
@@ -256,6 +256,7 @@ async fn accept_connections(
                     socket,
                     endpoints,
                     protocol,
+                    is_proxy,
                     query_counters,
                     &task_state,
                     &slot,

@@ -27,10 +27,12 @@ use self::batch::{BATCH_SIZE, DEFAULT_BUFFER_LEN, LARGE_BUFFER_LEN, MmsgBatch};
 use crate::deferred::SlowPathJob;
 use crate::handler::{CachedClock, HandlerContext, QueryAction, build_servfail};
 use crate::panics::{HandlerPanicGuard, SavedPacket};
+use crate::proxy_protocol::unwrap_datagram;
 use steerdns_core::authority::answer::counters::{QueryCounters, QueryEvent};
 use steerdns_core::authority::answer::prefetch::BatchPrefetcher;
 use steerdns_core::authority::answer::query_tap::ExchangeEndpoints;
 use steerdns_core::authority::answer::worker::{DeferredQuery, QueryTime, ReplyAction, Transport, Worker};
+use steerdns_core::authority::snapshot::Snapshot;
 
 /// The delay after a receive error, to avoid a busy loop.
 const RECV_ERROR_DELAY: Duration = Duration::from_millis(10);
@@ -130,10 +132,12 @@ pub(crate) fn answer_batch(
     counters: &QueryCounters,
     now: QueryTime,
 ) {
-    if worker.tap.as_mut().is_some_and(|tap| tap.may_sample_batch(received)) {
-        answer_batch_tapped(batch, received, socket, handler, worker, counters, now);
+    let snapshot = handler.snapshot_cell.load();
+    let has_proxies = !snapshot.plan.settings.proxy_networks.is_empty();
+    if has_proxies || worker.tap.as_mut().is_some_and(|tap| tap.may_sample_batch(received)) {
+        answer_batch_individually(batch, received, socket, handler, &snapshot, worker, counters, now);
     } else {
-        answer_batch_untapped(batch, received, socket, handler, worker, prefetch, counters, now);
+        answer_batch_untapped(batch, received, socket, handler, &snapshot, worker, prefetch, counters, now);
     }
 }
 
@@ -148,12 +152,12 @@ fn answer_batch_untapped(
     received: usize,
     socket: &Arc<UdpSocket>,
     handler: &HandlerContext,
+    snapshot: &Snapshot,
     worker: &mut Worker,
     prefetch: &mut BatchPrefetcher,
     counters: &QueryCounters,
     now: QueryTime,
 ) {
-    let snapshot = handler.snapshot_cell.load();
     let _guard = HandlerPanicGuard::enter();
     let prefetch_all = AssertUnwindSafe(|| {
         for index in 0..received {
@@ -184,7 +188,7 @@ fn answer_batch_untapped(
                 };
                 saved = packet;
                 prefetch.hand_to_worker(index, worker);
-                match (handler.respond)(&snapshot, worker, now, buf, len, peer, Transport::Udp) {
+                match (handler.respond)(snapshot, worker, now, buf, len, peer, Transport::Udp) {
                     ReplyAction::Send(len, info) => {
                         counters.record_response(&info);
                         // Sample one query per batch, which is enough to see where queries come from.
@@ -196,7 +200,7 @@ fn answer_batch_untapped(
                     ReplyAction::Drop => counters.counts[QueryEvent::Dropped].increment(),
                     ReplyAction::RateLimited => counters.counts[QueryEvent::RateLimited].increment(),
                     ReplyAction::Defer(deferred) => {
-                        defer_query(batch, index, deferred, socket, handler, counters)
+                        defer_query(batch, index, deferred, None, socket, handler, counters)
                     }
                     ReplyAction::Stream(_) => counters.counts[QueryEvent::Dropped].increment(), // UDP carries no zone transfers
                 }
@@ -216,27 +220,38 @@ fn answer_batch_untapped(
 }
 
 /// Answers the first `received` datagrams one at a time, as other transports do, so that the query tap
-/// (dnstap, query log) can observe them.
+/// (dnstap, query log) can observe them, and PROXY protocol headers from load balancers can be removed.
 #[cold]
-fn answer_batch_tapped(
+#[expect(
+    clippy::too_many_arguments,
+    reason = "the per-batch state is destructured once and passed as separate borrows"
+)]
+fn answer_batch_individually(
     batch: &mut impl DatagramBatch,
     received: usize,
     socket: &Arc<UdpSocket>,
     handler: &HandlerContext,
+    snapshot: &Snapshot,
     worker: &mut Worker,
     counters: &QueryCounters,
     now: QueryTime,
 ) {
-    let snapshot = handler.snapshot_cell.load();
+    let proxies = &snapshot.plan.settings.proxy_networks;
     for index in 0..received {
         let endpoints = batch.endpoints(index);
         let (Some(endpoints), Some((_, len, buf))) = (endpoints, batch.query_mut(index)) else {
             counters.counts[QueryEvent::Dropped].increment();
             continue;
         };
-        match handler.handle_query(&snapshot, worker, counters, now, buf, len, endpoints) {
+        let Some((len, endpoints)) = unwrap_datagram(proxies, buf, len, endpoints) else {
+            counters.counts[QueryEvent::Dropped].increment();
+            continue;
+        };
+        match handler.handle_query(snapshot, worker, counters, now, buf, len, endpoints) {
             QueryAction::Respond(len) => batch.commit_response(index, len),
-            QueryAction::Defer(deferred) => defer_query(batch, index, deferred, socket, handler, counters),
+            QueryAction::Defer(deferred) => {
+                defer_query(batch, index, deferred, Some(endpoints), socket, handler, counters)
+            }
             QueryAction::Discard | QueryAction::Transfer(_) => {} // UDP carries no zone transfers
         }
     }
@@ -244,11 +259,15 @@ fn answer_batch_tapped(
 
 /// Queues the query of datagram `index` for the slow path (the task for queries that cannot be answered at
 /// once), which responds through `socket`. Drops and counts it if the queue is full.
+///
+/// `query_endpoints` replaces the datagram's own endpoints for answering, as when a load balancer reported the
+/// client. The response always goes to the datagram's sender.
 #[cold]
 fn defer_query(
     batch: &impl DatagramBatch,
     index: usize,
     deferred: DeferredQuery,
+    query_endpoints: Option<ExchangeEndpoints>,
     socket: &Arc<UdpSocket>,
     handler: &HandlerContext,
     counters: &QueryCounters,
@@ -257,7 +276,8 @@ fn defer_query(
     let socket = Arc::clone(socket);
     // A response that cannot be sent is lost like any datagram, and the client retries.
     let send_response = move |message: &[u8]| drop(send_datagram(&socket, endpoints.peer, &control, message));
-    if handler.slow_path.try_enqueue(SlowPathJob::new(deferred, endpoints, send_response)) {
+    let job = SlowPathJob::new(deferred, query_endpoints.unwrap_or(endpoints), send_response);
+    if handler.slow_path.try_enqueue(job) {
         counters.counts[QueryEvent::Deferred].increment();
     } else {
         counters.record_slow_path_full();

@@ -83,8 +83,9 @@ impl<'q> QueryOptions<'q> {
         self.cookie.map(|(sender, _)| sender)
     }
 
-    /// Returns whether response rate limiting applies. A stream transport, TSIG or a valid cookie proves that
-    /// the address is not spoofed.
+    /// Returns whether response rate limiting applies to a query that came directly from its client. A stream
+    /// transport, TSIG or a valid cookie proves that the address is not spoofed. Queries through a load
+    /// balancer have their own rules, in `ResponseRateLimiter::check_proxied_response`.
     #[inline]
     pub(super) fn is_rate_limited(&self, transport: Transport) -> bool {
         transport == Transport::Udp
@@ -122,7 +123,7 @@ impl SizeLimit {
                 (usize::from(edns.payload_size.min(plan.settings.payload_max)), opt_len)
             }
         };
-        let max_len = if transport == Transport::Udp { max_len } else { STREAM_RESPONSE_MAX };
+        let max_len = if transport.is_udp() { max_len } else { STREAM_RESPONSE_MAX };
         let opt_end = max_len.min(buf_len).saturating_sub(options.tsig_len);
         SizeLimit { records_end: opt_end.saturating_sub(opt_len), opt_end }
     }

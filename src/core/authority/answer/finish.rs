@@ -9,14 +9,15 @@ use super::rrl::{ResponseRateLimiter, RrlAction, RrlCategory};
 use super::worker::{DeferredQuery, EcsScope, ReplyAction, ResponseInfo, Transport};
 use crate::authority::snapshot::Snapshot;
 use crate::dns::dnssec::signer::MissingSignatureError;
+use crate::dns::wire::cookie::CookieStatus;
 use crate::dns::wire::edns::{self, ExtendedError, ResponseOptions};
 use crate::dns::wire::qname::QueryName;
 use crate::dns::wire::query::{HEADER_LEN, Query, rcode};
 use crate::dns::zone::record::CLASS_IN;
 
 /// Applies response rate limiting and, if the response may be sent, completes it with signatures, the OPT
-/// record and the header. Handles responses outside the hot path, such as errors, DNAMEs and steered HTTPS
-/// records.
+/// record and the header. Handles responses outside the hot path, such as errors, DNAMEs, steered HTTPS
+/// records, and all responses to a load balancer over UDP.
 #[cold]
 #[inline(never)]
 pub(super) fn rate_limit_and_finish(
@@ -26,19 +27,19 @@ pub(super) fn rate_limit_and_finish(
     body: ResponseBody,
 ) -> ReplyAction {
     let QueryContext { snapshot, query, name, now, peer, transport, options, .. } = *ctx;
-    if options.is_rate_limited(transport) {
-        match limiter.check_response(
-            &snapshot.plan.settings.rrl,
-            peer,
-            RrlCategory::from_header(&body.header),
-            now.unix_secs,
-        ) {
-            RrlAction::Send => {}
-            RrlAction::Slip => return slip_response(ctx, buf, body.zone),
-            RrlAction::Drop => return ReplyAction::RateLimited,
-        }
+    let (config, kind) = (&snapshot.plan.settings.rrl, RrlCategory::from_header(&body.header));
+    let action = if options.is_rate_limited(transport) {
+        limiter.check_response(config, peer, kind, now.unix_secs)
+    } else if transport == Transport::ProxiedUdp && options.tsig.is_none() {
+        limiter.check_proxied_response(config, peer, options.cookie_status(), kind, now.unix_secs)
+    } else {
+        RrlAction::Send
+    };
+    match action {
+        RrlAction::Send => finish_response::<true>(snapshot, query, name, buf, body, transport, &options),
+        RrlAction::Slip => slip_response(ctx, buf, body.zone),
+        RrlAction::Drop => ReplyAction::RateLimited,
     }
-    finish_response::<true>(snapshot, query, name, buf, body, transport, &options)
 }
 
 /// Sends an empty TC or BADCOOKIE response in place of one that exceeds the rate limit, so that real clients
@@ -47,9 +48,12 @@ pub(super) fn rate_limit_and_finish(
 #[inline(never)]
 pub(super) fn slip_response(ctx: &QueryContext<'_>, buf: &mut [u8], zone: u32) -> ReplyAction {
     let QueryContext { snapshot, query, name, transport, options, .. } = *ctx;
-    let body = match options.cookie {
-        Some(_) => ResponseBody::from_rcode(query, rcode::BADCOOKIE),
-        None => {
+    let body = match options.cookie_status() {
+        Some(CookieStatus::ClientOnly | CookieStatus::Invalid) => {
+            ResponseBody::from_rcode(query, rcode::BADCOOKIE)
+        }
+        // A valid cookie is limited only behind a load balancer, where a new cookie would not help.
+        Some(CookieStatus::Valid) | None => {
             let empty = ResponseBody::from_rcode(query, rcode::NOERROR);
             ResponseBody { header: empty.header.with_truncated(), ..empty }
         }

@@ -212,7 +212,9 @@ fn answer_data_query<const DNSSEC: bool>(
         };
     }
     let found = plan.zones.lookup(name, scratch, query.qtype);
-    if query.qtype == rtype::TXT && name.has_why_label() && is_allowed_why_query(snapshot, name, found, peer)
+    if query.qtype == rtype::TXT
+        && name.has_why_label()
+        && is_allowed_why_query(snapshot, name, found, transport.acl_address(peer))
     {
         let Some(explanation) = explanation.take() else { return defer_query(buf, len) };
         let zone = find_why_route(snapshot, name).map_or(NO_ZONE, |route| plan.route(route).zone);
@@ -272,6 +274,8 @@ fn answer_data_query<const DNSSEC: bool>(
             RrlAction::Slip => return finish::slip_response(context!(), buf, body.zone),
             RrlAction::Drop => return ReplyAction::RateLimited,
         }
+    } else if transport == Transport::ProxiedUdp {
+        return finish::rate_limit_and_finish(context!(), limiter, buf, body);
     }
     finish_response::<DNSSEC>(snapshot, query, name, buf, body, transport, options)
 }

@@ -4,6 +4,7 @@
 use std::net::IpAddr;
 
 use crate::authority::plan::input::RrlConfig;
+use crate::dns::wire::cookie::CookieStatus;
 use crate::dns::wire::query::rcode;
 use crate::dns::wire::response::ResponseHeader;
 
@@ -66,6 +67,9 @@ pub struct ResponseRateLimiter {
     threads: u32,
     /// The configured rate, and this thread's share of it.
     cached_share: (u32, u64),
+    /// The latest second in which this thread responded to a load balancer, and the number of such responses
+    /// in it.
+    proxied: (u64, u64),
 }
 
 /// Returns how many responses per second one of `threads` threads allows a network. Hashing spreads flows
@@ -81,7 +85,8 @@ impl ResponseRateLimiter {
     /// Creates the limiter for one of `threads` worker threads. `seed` must be random.
     pub(crate) fn new(threads: usize, seed: u64) -> ResponseRateLimiter {
         let buckets = vec![[0; 2]; BUCKET_PAIRS].into_boxed_slice().try_into().ok();
-        ResponseRateLimiter { buckets, seed: seed | 1, threads: threads.max(1) as u32, cached_share: (0, 0) }
+        let threads = threads.max(1) as u32;
+        ResponseRateLimiter { buckets, seed: seed | 1, threads, ..ResponseRateLimiter::default() }
     }
 
     /// Counts a response to `peer` in the second `unix_secs`, and returns whether to send, slip or drop it.
@@ -93,7 +98,53 @@ impl ResponseRateLimiter {
         kind: RrlCategory,
         unix_secs: u64,
     ) -> RrlAction {
-        let (Some(config), Some(buckets)) = (config, &mut self.buckets) else { return RrlAction::Send };
+        let Some(config) = config else { return RrlAction::Send };
+        match self.count_response(config, peer, kind, unix_secs) {
+            None => RrlAction::Send,
+            Some(excess) => action_over_limit(config, peer, excess),
+        }
+    }
+
+    /// Counts a UDP response that goes to a load balancer for its client `client`, and returns whether to
+    /// send, slip or drop it. `cookie` is the status of the query's DNS cookie, if it has one.
+    ///
+    /// Two limits apply. The limit of the client's network protects the client; a valid cookie lifts it, but
+    /// the list of exempt networks does not. The limit on all such responses protects the load balancers from
+    /// an attacker who forges their address and names a different client in each query; nothing lifts it.
+    pub(crate) fn check_proxied_response(
+        &mut self,
+        config: &Option<RrlConfig>,
+        client: IpAddr,
+        cookie: Option<CookieStatus>,
+        kind: RrlCategory,
+        unix_secs: u64,
+    ) -> RrlAction {
+        let Some(config) = config else { return RrlAction::Send };
+        // Return early, so that a flood from one network does not use up the limit that all networks share.
+        if cookie != Some(CookieStatus::Valid)
+            && let Some(excess) = self.count_response(config, client, kind, unix_secs)
+        {
+            return slip_or_drop(config, excess);
+        }
+        let count = if self.proxied.0 == unix_secs { self.proxied.1 + 1 } else { 1 };
+        self.proxied = (unix_secs, count);
+        match config.proxied_per_s.map(u64::from) {
+            Some(limit) if count > limit => slip_or_drop(config, count - limit),
+            _ => RrlAction::Send,
+        }
+    }
+
+    /// Counts a response to the network of `peer` in the second `unix_secs`. Returns by how many responses
+    /// the network now exceeds this thread's share of the rate limit, or `None` if it does not.
+    #[inline(always)]
+    fn count_response(
+        &mut self,
+        config: &RrlConfig,
+        peer: IpAddr,
+        kind: RrlCategory,
+        unix_secs: u64,
+    ) -> Option<u64> {
+        let buckets = self.buckets.as_mut()?;
         let network = match peer {
             IpAddr::V4(v4) => u64::from(v4.to_bits().wrapping_shr(config.ipv4_shift)) << 1,
             IpAddr::V6(v6) => ((v6.to_bits() >> 64) as u64).wrapping_shr(config.ipv6_shift) << 1 | 1,
@@ -122,11 +173,7 @@ impl ResponseRateLimiter {
             self.cached_share =
                 (config.responses_per_s, per_thread_rate(config.responses_per_s, self.threads));
         }
-        if response_count <= self.cached_share.1 {
-            RrlAction::Send
-        } else {
-            action_over_limit(config, peer, response_count - self.cached_share.1)
-        }
+        if response_count <= self.cached_share.1 { None } else { Some(response_count - self.cached_share.1) }
     }
 }
 
@@ -136,6 +183,12 @@ fn action_over_limit(config: &RrlConfig, peer: IpAddr, excess: u64) -> RrlAction
     if config.exempt.iter().any(|network| network.contains(peer)) {
         return RrlAction::Send;
     }
+    slip_or_drop(config, excess)
+}
+
+/// Returns whether a response that is `excess` (at least 1) over a rate limit is dropped, or replaced by an
+/// empty one that makes a real client retry.
+fn slip_or_drop(config: &RrlConfig, excess: u64) -> RrlAction {
     // The first excess response slips, so that a client barely over the limit soon switches to TCP.
     match (excess - 1).checked_rem(config.slip.into()) {
         Some(0) => RrlAction::Slip,

@@ -53,7 +53,7 @@ pub(super) fn answer_transfer(
             .secondaries
             .grants
             .iter()
-            .any(|grant| grant.allows_client(peer, tsig));
+            .any(|grant| grant.allows_client(transport.acl_address(peer), tsig));
     if !is_allowed {
         return Ok(ResponseBody::from_rcode(query, rcode::REFUSED).with_error(&ede::TRANSFER_DENIED));
     }
@@ -80,7 +80,7 @@ pub(super) fn answer_transfer(
     }
     // UDP is the only transport without transfers that has a form of IXFR (RFC 1995 §2).
     let is_transport_supported =
-        transport.supports_transfers() || query.qtype == rtype::IXFR && transport == Transport::Udp;
+        transport.supports_transfers() || query.qtype == rtype::IXFR && transport.is_udp();
     if !is_transport_supported {
         return Ok(ResponseBody::from_rcode(query, rcode::REFUSED).with_error(&ede::NEEDS_STREAM));
     }

@@ -1,5 +1,6 @@
 //! The state of a worker thread, and the information that it reports about each response.
 
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -23,6 +24,10 @@ use crate::topology::cluster::{AnswerCounterId, ClusterId};
 pub enum Transport {
     /// UDP; the response size is limited by what the client accepts.
     Udp,
+    /// UDP from a load balancer in `[proxy_protocol] allow`. The client's address comes from a PROXY protocol
+    /// header, if there is one. Anyone who forges the load balancer's address can choose it, so it grants no
+    /// permission.
+    ProxiedUdp,
     /// TCP, with responses of up to 65,535 bytes.
     Tcp,
     /// DNS over TLS (RFC 7858).
@@ -40,11 +45,28 @@ impl Transport {
     /// Returns the transport's name in metrics and logs.
     pub(crate) fn as_str(self) -> &'static str {
         match self {
-            Transport::Udp => "udp",
+            Transport::Udp | Transport::ProxiedUdp => "udp",
             Transport::Tcp => "tcp",
             Transport::Tls | Transport::LegacyTls => "tls",
             Transport::Https => "https",
             Transport::Quic => "quic",
+        }
+    }
+
+    /// Returns whether the transport is UDP, directly from the client or through a load balancer.
+    #[inline]
+    pub(super) fn is_udp(self) -> bool {
+        matches!(self, Transport::Udp | Transport::ProxiedUdp)
+    }
+
+    /// Returns the address to look up in access control lists for the client `peer`. Behind a load balancer
+    /// over UDP, that is the unspecified address, so that the client has only the permissions that everyone
+    /// has.
+    pub(super) fn acl_address(self, peer: IpAddr) -> IpAddr {
+        match (self, peer) {
+            (Transport::ProxiedUdp, IpAddr::V4(_)) => Ipv4Addr::UNSPECIFIED.into(),
+            (Transport::ProxiedUdp, IpAddr::V6(_)) => Ipv6Addr::UNSPECIFIED.into(),
+            _ => peer,
         }
     }
 

@@ -100,6 +100,8 @@ pub struct AuthoritySettings {
     pub ecs_distrust: Vec<Prefix>,
     /// The networks whose clients may query `_why`.
     pub why_networks: Vec<Prefix>,
+    /// The networks of the load balancers that may send a PROXY protocol header on plain DNS.
+    pub proxy_networks: Vec<Prefix>,
     /// The secrets for server cookies; without one, cookies are disabled.
     pub cookies: CookieSecrets,
     /// The response rate limit; `None` if unlimited.
@@ -152,6 +154,10 @@ pub struct RrlConfig {
     pub ipv6_shift: u32,
     /// Networks that are exempt from the limit.
     pub exempt: Vec<Prefix>,
+    /// Responses per second that one worker thread sends to all load balancers together; `None` if
+    /// unlimited. The threads do not share this rate, because a load balancer may send all its queries from
+    /// one port, and therefore to one thread.
+    pub proxied_per_s: Option<u32>,
 }
 
 impl RrlConfig {
@@ -166,6 +172,7 @@ impl RrlConfig {
             ipv4_shift: shift(32, ipv4_bits),
             ipv6_shift: shift(64, ipv6_bits),
             exempt,
+            proxied_per_s: None,
         }
     }
 }
