@@ -43,9 +43,9 @@ use crate::listeners::early_serve::{DnsThreads, EarlyServer, ListenerState};
 use crate::listeners::slow_path;
 use crate::listeners::xdp::drop_capabilities;
 use crate::process::clock_check;
+use crate::process::file_budget::raise_open_file_limit;
 #[cfg(unix)]
 use crate::process::privileges::{drop_privileges, log_security_warnings};
-use crate::process::raise_open_file_limit;
 use crate::process::threads::{
     build_runtime, spawn_background, spawn_dedicated_task, spawn_idle, spawn_named,
 };
@@ -109,7 +109,7 @@ pub fn start_with_early_server(
     let InitialConfig { mut loaded, file_versions, rejection_errors, pending_removals } = initial;
     let meets_expectations = log_load_diagnostics(&loaded);
     let sources = ActiveGeoSources::new(std::mem::take(&mut loaded.geo_data));
-    raise_open_file_limit(&loaded.server);
+    let file_budget = raise_open_file_limit(&loaded.server);
     panics::install_panic_hook();
     let (snapshot_cell, stats, listener_state) =
         match early_server.and_then(|early_server| early_server.reuse_or_stop(&loaded.server)) {
@@ -252,7 +252,12 @@ pub fn start_with_early_server(
     let (heartbeat_tx, heartbeat_rx) = watch::channel(());
     let publishing_task = PublishingTask {
         heartbeat: heartbeat_tx,
-        prober: ProberHandle::start(probe_runtime.handle().clone(), publisher.build_probe_list(), drill),
+        prober: ProberHandle::start(
+            probe_runtime.handle().clone(),
+            publisher.build_probe_list(),
+            drill,
+            file_budget.probes,
+        ),
         publisher,
         requests: request_rx,
         reloader,

@@ -19,6 +19,8 @@ mod emptied_files;
 mod eviction;
 mod expectations;
 mod failback;
+#[cfg(target_os = "linux")]
+mod file_limit;
 mod file_watcher;
 mod git_sync;
 mod incident_report;

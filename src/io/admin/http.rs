@@ -16,7 +16,7 @@ use super::connection_limit::LimitedListener;
 use super::routes::build_router;
 
 /// The connection limit. A further connection closes the oldest one that is not streaming events.
-const MAX_CONNECTIONS: usize = 64;
+pub const MAX_CONNECTIONS: usize = 64;
 /// How long a connection may stay open, idle or not, unless it is streaming events.
 const CONNECTION_LIFETIME: Duration = Duration::from_secs(60);
 /// How long in-flight responses may take at shutdown.

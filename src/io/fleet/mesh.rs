@@ -24,6 +24,7 @@ use tokio::time::{sleep, timeout};
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
 use super::credentials::{Base64Bytes, FleetCredentials, FleetTlsConfig};
+use super::handshakes::PendingHandshakes;
 use super::rpc::RpcDispatcher;
 use steerdns_core::base::io_error;
 use steerdns_core::base::lock::lock_ignore_poison;
@@ -36,8 +37,8 @@ const SEND_QUEUE_CAPACITY: usize = 64;
 const INBOX_CAPACITY: usize = 256;
 /// The timeout for connecting and for each handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The maximum number of concurrent inbound handshakes. Further connections wait in the kernel's backlog.
-const MAX_CONCURRENT_HANDSHAKES: usize = 32;
+/// The maximum number of concurrent inbound handshakes. A further connection cancels one of them.
+pub const MAX_CONCURRENT_HANDSHAKES: usize = 32;
 /// An empty frame is sent if nothing else was sent for this long.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
 /// A connection is closed if nothing is received for this long.
@@ -217,8 +218,8 @@ impl FleetMesh {
     /// Accepts connections from other servers until the task is dropped.
     pub async fn accept_loop(self: Arc<FleetMesh>, listener: TcpListener) {
         let handshake_permits = Arc::new(Semaphore::new(MAX_CONCURRENT_HANDSHAKES));
+        let mut pending = PendingHandshakes::default();
         loop {
-            let Ok(permit) = Arc::clone(&handshake_permits).acquire_owned().await else { return };
             let (stream, from) = match listener.accept().await {
                 Ok(accepted) => accepted,
                 Err(error) => {
@@ -230,6 +231,9 @@ impl FleetMesh {
                     continue;
                 }
             };
+            let canceled = pending.admit(from.ip(), MAX_CONCURRENT_HANDSHAKES);
+            // This waits until a canceled handshake has released its file descriptor.
+            let Ok(permit) = Arc::clone(&handshake_permits).acquire_owned().await else { return };
             let mesh = Arc::clone(&self);
             tokio::spawn(async move {
                 let acceptor = TlsAcceptor::from(Arc::clone(&mesh.tls_config().server));
@@ -237,7 +241,11 @@ impl FleetMesh {
                     let _ = stream.set_nodelay(true);
                     acceptor.accept(stream).await.map_err(|error| io_error::describe_error(&error))
                 });
-                let stream = match handshake.await {
+                let result = tokio::select! {
+                    result = handshake => result,
+                    _ = canceled => return,
+                };
+                let stream = match result {
                     Ok(Ok(stream)) => stream,
                     Ok(Err(reason)) => return mesh.log_rejection(from.ip(), &reason),
                     Err(_) => return mesh.log_rejection(from.ip(), "TLS handshake timed out after 10s"),

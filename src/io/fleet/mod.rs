@@ -3,6 +3,7 @@
 //! ```text
 //! credentials       the fleet's private CA, one certificate per server, signatures
 //! mesh              connections between servers: TCP with mutual TLS 1.3, one message per frame
+//! handshakes        inbound connections that have not authenticated yet
 //! gossip            the engine (chitchat): each server writes its own values, which spread to all others
 //! direct_push       urgent values, which their author sends straight to all connected servers
 //! rpc               requests to one connected server, and its replies
@@ -24,6 +25,7 @@ pub mod commands;
 pub mod credentials;
 mod direct_push;
 pub mod gossip;
+mod handshakes;
 pub mod member_state;
 pub mod members;
 pub mod mesh;

@@ -56,8 +56,8 @@ impl StreamProtocol {
 
 /// Handles any PROXY protocol header and TLS handshake on an accepted connection, then serves `protocol` (DNS
 /// over TCP or TLS, or HTTP) until the connection closes. Returns why it closed. `slot` is the connection's
-/// entry in the table of open connections. A header is read only if `is_proxy` says that the peer is a trusted
-/// proxy.
+/// entry in the table of open connections. A header is read only if `is_proxy` says that the peer is a
+/// trusted proxy.
 pub(super) async fn serve_connection(
     mut socket: TcpStream,
     mut endpoints: ExchangeEndpoints,

@@ -34,8 +34,8 @@ use steerdns_core::authority::answer::query_tap::ExchangeEndpoints;
 use steerdns_core::authority::answer::worker::{Transport, Worker};
 use steerdns_core::base::metrics::{Counter, Exposition, MetricKind, sum_counters};
 
-/// How long to pause after `accept` failed (out of file descriptors or memory) and a connection was evicted
-/// to free resources.
+/// How long to pause after `accept` failed (out of file descriptors or memory), unless evicting a connection
+/// has freed the missing descriptor.
 const ACCEPT_ERROR_DELAY: Duration = Duration::from_millis(50);
 
 /// Limits for the connections of one thread, or of one `net::quic` socket. `[tcp]` and `[https]` in
@@ -224,11 +224,16 @@ async fn accept_connections(
         let (socket, peer) = match listener.accept().await {
             Ok(accepted) => accepted,
             Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => continue,
-            Err(_) => {
+            Err(error) => {
                 connection_counters.events[ConnectionEvent::AcceptFailed].increment();
                 let idlest = table.borrow_mut().remove_longest_idle();
+                // A pause for each connection would let idle clients fill the kernel's queue.
+                let can_retry =
+                    idlest.is_some() && matches!(error.raw_os_error(), Some(libc::EMFILE | libc::ENFILE));
                 evict_connection(idlest, connection_counters).await;
-                sleep(ACCEPT_ERROR_DELAY).await;
+                if !can_retry {
+                    sleep(ACCEPT_ERROR_DELAY).await;
+                }
                 continue;
             }
         };

@@ -260,8 +260,8 @@ fn answer_batch_individually(
 /// Queues the query of datagram `index` for the slow path (the task for queries that cannot be answered at
 /// once), which responds through `socket`. Drops and counts it if the queue is full.
 ///
-/// `query_endpoints` replaces the datagram's own endpoints for answering, as when a load balancer reported the
-/// client. The response always goes to the datagram's sender.
+/// `query_endpoints` replaces the datagram's own endpoints for answering, as when a load balancer reported
+/// the client. The response always goes to the datagram's sender.
 #[cold]
 fn defer_query(
     batch: &impl DatagramBatch,

@@ -17,6 +17,7 @@ use std::thread::{self, JoinHandle};
 use self::query_log::QueryTapSet;
 use self::tls::EncryptedListeners;
 use self::xdp::XdpEngine;
+use crate::process::file_budget::FileBudget;
 use crate::process::threads::spawn_named;
 use crate::start::StartError;
 use crate::stats::ServerStats;
@@ -131,9 +132,10 @@ impl BoundListeners {
             }
             None => {}
         }
+        let file_budget = FileBudget::acquire(config);
         if !streams.is_empty() {
             let limits = ConnectionLimits {
-                max_connections: config.tcp.max_connections as usize,
+                max_connections: file_budget.tcp_connections,
                 max_per_client: config.tcp.max_per_client as usize,
                 idle_timeout: config.tcp.idle_timeout,
                 ..ConnectionLimits::default()
@@ -146,14 +148,19 @@ impl BoundListeners {
             }));
         }
         if let Some(encrypted) = self.encrypted {
-            threads.extend(encrypted.spawn_threads(handler_context, stats, taps)?);
+            threads.extend(encrypted.spawn_threads(
+                file_budget.tls_connections,
+                handler_context,
+                stats,
+                taps,
+            )?);
         }
         Ok(threads)
     }
 }
 
 /// Returns the number of UDP threads per address.
-fn udp_thread_count(config: &ServerConfig) -> usize {
+pub(crate) fn udp_thread_count(config: &ServerConfig) -> usize {
     match (config.udp.engine, config.udp.threads) {
         (UdpEngine::Hickory, _) => 1,
         (_, 0) => thread::available_parallelism().map_or(1, usize::from),

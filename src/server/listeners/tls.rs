@@ -104,9 +104,10 @@ impl EncryptedListeners {
     }
 
     /// Starts one TLS and HTTP thread per core, one QUIC thread, and one thread that reloads a changed
-    /// certificate.
+    /// certificate. The TLS and HTTP threads together keep at most `max_tls_connections` connections open.
     pub(crate) fn spawn_threads(
         self,
+        max_tls_connections: usize,
         handler_context: &HandlerContext,
         stats: &ServerStats,
         taps: &mut QueryTapSet,
@@ -170,7 +171,8 @@ impl EncryptedListeners {
             idle_timeout: settings.idle_timeout,
             ..ConnectionLimits::default()
         };
-        let thread_limits = per_thread_limits(limits, per_thread.len().max(1));
+        let tls_limits = ConnectionLimits { max_connections: max_tls_connections, ..limits };
+        let thread_limits = per_thread_limits(tls_limits, per_thread.len().max(1));
         let mut threads = Vec::new();
         for listeners in per_thread {
             let counts = Arc::<stream::ConnectionCounters>::default();
@@ -220,7 +222,7 @@ fn per_thread_limits(limits: ConnectionLimits, threads: usize) -> ConnectionLimi
 }
 
 /// Returns the number of TLS and HTTP threads: one per core, because handshakes take most of their time.
-fn tls_thread_count() -> usize {
+pub(crate) fn tls_thread_count() -> usize {
     thread::available_parallelism().map_or(1, usize::from)
 }
 

@@ -2,42 +2,13 @@
 //! the standard Prometheus `process_*` metrics.
 
 pub(crate) mod clock_check;
+pub(crate) mod file_budget;
 #[cfg(unix)]
 pub mod privileges;
 pub(crate) mod status_line;
 pub(crate) mod threads;
 
-use crate::traffic::prober::MAX_CONCURRENT_PROBES;
-use steerdns_config::server::ServerConfig;
 use steerdns_core::base::metrics::Exposition;
-
-/// File descriptors needed in addition to those of probes and connections: sockets, logs and the state file.
-const RESERVED_FDS: u64 = 64;
-
-/// Raises the soft limit on open files to cover all probes and connections, as far as the OS allows.
-pub(crate) fn raise_open_file_limit(config: &ServerConfig) {
-    let encrypted = config.https.as_ref().map_or(0, |https| https.value.max_connections);
-    let wanted = MAX_CONCURRENT_PROBES as u64
-        + u64::from(config.tcp.max_connections)
-        + u64::from(encrypted)
-        + RESERVED_FDS;
-    match rlimit::increase_nofile_limit(wanted) {
-        Ok(limit) if limit < wanted => tracing::warn!(
-            target: "steerdns::server::process",
-            limit,
-            wanted,
-            "the open file limit is {limit}, below the recommended {wanted}, so probes may be skipped during \
-             a large outage; raise `ulimit -n` or the service's LimitNOFILE"
-        ),
-        Ok(_) => {}
-        Err(error) => {
-            tracing::warn!(
-                target: "steerdns::server::process",
-                "failed to read or raise the open file limit: {error}"
-            )
-        }
-    }
-}
 
 /// Writes the `process_*` metrics, omitting any value that the OS does not provide.
 #[cfg(target_os = "linux")]

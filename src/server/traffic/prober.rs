@@ -12,8 +12,6 @@ use steerdns_io::probe::runner::{self, DrillReceiver, ProberMessage};
 /// Maximum number of reports queued for the publishing task. If the queue is full, the prober continues and
 /// reports the latest state later.
 const REPORT_QUEUE_CAPACITY: usize = 16_384;
-/// Maximum number of concurrent probes. Each holds a file descriptor.
-pub(crate) const MAX_CONCURRENT_PROBES: usize = runner::DEFAULT_MAX_IN_FLIGHT;
 
 /// A handle to the prober task. Dropping it aborts the task.
 pub(crate) struct ProberHandle {
@@ -21,17 +19,25 @@ pub(crate) struct ProberHandle {
     runtime: Handle,
     targets: watch::Sender<Arc<ProbeList>>,
     drill: DrillReceiver,
+    /// The maximum number of concurrent probes. Each holds a file descriptor.
+    max_in_flight: usize,
     task: JoinHandle<()>,
     reports: mpsc::Receiver<ProberMessage>,
 }
 
 impl ProberHandle {
     /// Starts the background task that runs the health checks in `list`. `drill` names the nodes whose
-    /// failure is being simulated, so that their checks fail regardless of their response.
-    pub(crate) fn start(runtime: Handle, list: ProbeList, drill: DrillReceiver) -> ProberHandle {
+    /// failure is being simulated, so that their checks fail regardless of their response. At most
+    /// `max_in_flight` probes run concurrently.
+    pub(crate) fn start(
+        runtime: Handle,
+        list: ProbeList,
+        drill: DrillReceiver,
+        max_in_flight: usize,
+    ) -> ProberHandle {
         let targets = watch::Sender::new(Arc::new(list));
-        let (task, reports) = spawn_prober(&runtime, &targets, &drill);
-        ProberHandle { runtime, targets, drill, task, reports }
+        let (task, reports) = spawn_prober(&runtime, &targets, &drill, max_in_flight);
+        ProberHandle { runtime, targets, drill, max_in_flight, task, reports }
     }
 
     /// Replaces the list of health checks that the background prober task runs.
@@ -50,7 +56,8 @@ impl ProberHandle {
     pub(crate) fn restart(&mut self, list: ProbeList) {
         self.task.abort();
         self.set_targets(list);
-        (self.task, self.reports) = spawn_prober(&self.runtime, &self.targets, &self.drill);
+        (self.task, self.reports) =
+            spawn_prober(&self.runtime, &self.targets, &self.drill, self.max_in_flight);
     }
 }
 
@@ -62,20 +69,17 @@ impl Drop for ProberHandle {
 }
 
 /// Spawns on `runtime` the task that runs the health checks in `targets`, and returns it with the channel of
-/// its reports. `drill` names the nodes whose failure is being simulated.
+/// its reports. `drill` names the nodes whose failure is being simulated. At most `max_in_flight` probes run
+/// concurrently.
 fn spawn_prober(
     runtime: &Handle,
     targets: &watch::Sender<Arc<ProbeList>>,
     drill: &DrillReceiver,
+    max_in_flight: usize,
 ) -> (JoinHandle<()>, mpsc::Receiver<ProberMessage>) {
     let (reports_tx, reports) = mpsc::channel(REPORT_QUEUE_CAPACITY);
     (
-        runtime.spawn(runner::run_prober(
-            targets.subscribe(),
-            drill.clone(),
-            reports_tx,
-            MAX_CONCURRENT_PROBES,
-        )),
+        runtime.spawn(runner::run_prober(targets.subscribe(), drill.clone(), reports_tx, max_in_flight)),
         reports,
     )
 }
