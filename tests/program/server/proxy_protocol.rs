@@ -7,12 +7,11 @@ use std::os::unix::net::UnixListener;
 use super::dnstap_reader::{DnstapReader, ProtoValue};
 use crate::support::dns_client::{TestQuery, TestResponse};
 use crate::support::encrypted::query_over_stream;
-use crate::support::fixture::{SERVER_TOML, SERVICES_TOML, SINGAPORE, ServerFixture, play_query};
+use crate::support::fixture::{SERVER_TOML, SINGAPORE, ServerFixture, play_query};
 use crate::support::proxy_protocol::{
     CLIENT_PORT, connect_tcp_from, connect_udp_from, encode_v2_header, query_with_header,
 };
 use crate::support::server_process::{ServerProcess, connect_udp, wait_until};
-use crate::support::signed_zone::UNREACHABLE_PARENT;
 
 const PROXY_TOML: &str = "[proxy_protocol]\nallow = [\"127.0.0.1\"]\n";
 const GERMAN_CLIENT: &str = "11.16.1.9";
@@ -89,21 +88,17 @@ fn udp_header_is_accepted_only_from_listed_addresses_and_a_reload_changes_the_li
     assert_eq!(cluster_of(&query_with_header(&socket, GERMAN_CLIENT, &plain_play_query())), "fra");
 }
 
-/// The first signed answer has no cached signature, so it comes from the slow path.
+/// `_why` is answered on the slow path. If everyone may query it, so may the clients of a load balancer.
 #[test]
 fn deferred_udp_response_is_for_the_client_but_goes_to_the_load_balancer() {
-    let fixture = proxied_fixture("");
-    let dnssec = format!("[dnssec]\nsign = true\n{UNREACHABLE_PARENT}");
-    fixture.write_file("zones/live.example.com.toml", &format!("{SERVICES_TOML}{dnssec}"));
-    let server = fixture.start_warm_server();
-    let socket = connect_udp(server.addresses[0]);
-    // A denial of existence is signed for its name, so it cannot be signed in advance.
-    let signed = |query: TestQuery| TestQuery { dnssec_ok: true, edns: Some(1232), ..query };
-    let denial =
-        query_with_header(&socket, "127.0.0.2", &signed(TestQuery::new("no.live.example.com.", "A")));
-    assert!(denial.authorities().iter().any(|record| record.contains("RRSIG")));
-    wait_until("the deferred query is counted", || server.metric_sum("steerdns_dns_late_total") >= 1.0);
-    assert_eq!(cluster_of(&query_with_header(&socket, GERMAN_CLIENT, &signed(plain_play_query()))), "fra");
+    for engine in ["auto", "portable"] {
+        let tables = format!("[udp]\nengine = \"{engine}\"\n[explain]\nallow = [\"0.0.0.0/0\"]\n");
+        let fixture = proxied_fixture(&tables);
+        let server = fixture.start_warm_server();
+        let why = TestQuery::new("_why.play.live.example.com.", "TXT");
+        let lines = query_with_header(&connect_udp(server.addresses[0]), GERMAN_CLIENT, &why).answers();
+        assert!(lines.iter().any(|line| line.contains(GERMAN_CLIENT)), "{engine}: {lines:?}");
+    }
 }
 
 #[test]
