@@ -5,6 +5,7 @@ pub(crate) mod analyze;
 pub(crate) mod control;
 pub(crate) mod demo;
 pub(crate) mod drill;
+mod fd_store;
 pub(crate) mod monitor;
 mod serve;
 pub(crate) mod setup;

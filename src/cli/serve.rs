@@ -3,16 +3,18 @@
 use std::io;
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::sync::Arc;
 
 use rustix::process::Signal;
 use tokio::runtime;
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::{ConfigArgs, report_failure, shutdown, systemd};
+use super::{ConfigArgs, fd_store, report_failure, shutdown, systemd};
 use steerdns_io::admin::backend::AuditContext;
 use steerdns_io::admin::requests::ReloadRequest;
 use steerdns_io::load;
 use steerdns_io::logs::LogHandle;
+use steerdns_net::socket_pool::SocketPool;
 use steerdns_server::config::initial_config::load_initial_config;
 use steerdns_server::config::load::make_loader;
 use steerdns_server::listeners::early_serve::EarlyServeTimer;
@@ -32,23 +34,25 @@ pub(super) struct ServeArgs {
 impl ServeArgs {
     /// Sets up logging, and runs the server until it shuts down.
     pub(super) fn run(self) -> ExitCode {
+        let passed = fd_store::take_passed_descriptors();
         let config = self.config.path();
         // If the file cannot be read, its errors are printed later.
         let server = load::read_server_config(&config).inspect(withhold_capabilities);
         let log = server.map(|server| server.log).unwrap_or_default();
         let logs = LogHandle::init(log.level, log.format);
-        match run_server(config, &logs) {
+        let sockets = fd_store::adopt_descriptors(passed);
+        match run_server(config, &logs, &sockets) {
             Ok(()) => ExitCode::SUCCESS,
             Err(message) => report_failure(message),
         }
     }
 }
 
-/// Serves until SIGTERM or SIGINT, and reloads on SIGHUP.
+/// Serves until SIGTERM or SIGINT, and reloads on SIGHUP. `sockets` holds any inherited sockets.
 ///
 /// Fails if the server cannot start, or if health check results stop being applied to DNS answers, in which
 /// case a restart is the better option.
-fn run_server(config: PathBuf, logs: &LogHandle) -> Result<(), String> {
+fn run_server(config: PathBuf, logs: &LogHandle, sockets: &Arc<SocketPool>) -> Result<(), String> {
     let signal_error = |error: io::Error| format!("cannot install signal handlers: {error}");
     let runtime = runtime::Builder::new_current_thread().enable_all().build().map_err(signal_error)?;
     let _entered = runtime.enter();
@@ -57,12 +61,14 @@ fn run_server(config: PathBuf, logs: &LogHandle) -> Result<(), String> {
     let mut hangup = signal(SignalKind::hangup()).map_err(signal_error)?;
     systemd::notify_starting();
     let loader = make_loader(config.clone());
-    let early_start = EarlyServeTimer::start(config.clone());
+    let early_start = EarlyServeTimer::start(config.clone(), sockets);
     let initial_config = load_initial_config(&config, &loader);
     let early_server = early_start.finish();
     let server = initial_config
-        .and_then(|initial_config| start_with_early_server(early_server, initial_config, &loader));
-    let server = server.map_err(|error| error.to_string())?;
+        .and_then(|initial_config| start_with_early_server(early_server, initial_config, &loader, sockets));
+    let server = server
+        .inspect_err(|_| fd_store::remove_passed_sockets(sockets))
+        .map_err(|error| error.to_string())?;
     let mut term = signal(SignalKind::terminate()).map_err(signal_error)?;
     let mut interrupt = signal(SignalKind::interrupt()).map_err(signal_error)?;
     if let Some(admin) = server.admin_address() {
@@ -72,6 +78,7 @@ fn run_server(config: PathBuf, logs: &LogHandle) -> Result<(), String> {
     // then send signals.
     let addresses: Vec<_> = server.addresses().iter().map(ToString::to_string).collect();
     tracing::info!(target: "steerdns::cli::serve", "answering on {}", addresses.join(", "));
+    fd_store::store_sockets(sockets);
     systemd::notify_ready(&server.status_line());
     // On `systemctl reload`, systemd sends SIGCONT in addition to ExecReload= (ReloadSignal= in
     // packaging/debian/steerdns.service), and waits for these notifications.

@@ -14,7 +14,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Sends `states` to systemd with `sd_notify`. A failure is only logged: the server keeps running, and
 /// systemd's timeouts apply.
-fn send_notification(states: &[NotifyState<'_>]) {
+pub(super) fn send_notification(states: &[NotifyState<'_>]) {
     if let Err(error) = notify(states) {
         tracing::warn!(target: "steerdns::cli::systemd", "failed to notify systemd: {error}");
     }

@@ -3,7 +3,7 @@
 //! balancer's PROXY protocol header, and the question of a client whose address is unknown (`acl`).
 //!
 //! ```text
-//! listen::bind_listeners(address, …) -> sockets, each read by one worker thread
+//! SocketPool::bind(address, …) -> sockets, inherited or new (`listen`), each read by one worker thread
 //!   udp           Linux: recvmmsg, sendmmsg; one Snapshot and one clock reading per batch
 //!   xdp           Linux: AF_XDP in front of the sockets, with the batch loop of `udp`
 //!   udp_portable  any system: one datagram at a time
@@ -22,6 +22,7 @@ pub mod listen;
 pub mod panics;
 mod proxy_protocol;
 pub mod quic;
+pub mod socket_pool;
 pub mod stream;
 pub mod tls_cert;
 #[cfg(target_os = "linux")]

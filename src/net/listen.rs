@@ -23,28 +23,38 @@ pub struct BoundSockets {
     pub udp: Vec<UdpSocket>,
     /// One listener per worker thread. They share the load through `SO_REUSEPORT`.
     pub tcp: Vec<TcpListener>,
+    /// How many of `udp` are different sockets. The rest are further descriptors for those.
+    pub distinct_udp: usize,
+    /// Inherited sockets in excess of the number of threads. They receive their share of the queries until
+    /// every process has closed them.
+    pub surplus_udp: Vec<UdpSocket>,
+}
+
+/// How to bind new sockets.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct BindOptions {
+    /// Permits an address that this machine does not have yet (`IP_FREEBIND`). Requires Linux.
+    pub(crate) is_nonlocal: bool,
+    /// Leaves it to the system whether `[::]` includes IPv4.
+    pub(crate) is_dual_stack: bool,
+    /// Shares the port with this server's existing sockets, instead of failing because it is in use.
+    pub(crate) joins_port: bool,
 }
 
 /// Binds `udp_count` UDP sockets and `tcp_count` TCP listeners to the same address and port.
 ///
 /// Only Linux balances load between sockets on one port, so other systems get at most one of each.
 pub fn bind_listeners(address: SocketAddr, udp_count: usize, tcp_count: usize) -> io::Result<BoundSockets> {
-    bind_with_retries(address, udp_count, tcp_count, false)
-}
-
-/// Like [`bind_listeners`], but for an address that this machine does not have yet, such as a floating IP.
-/// The sockets work once the address is assigned. Requires Linux.
-pub fn bind_nonlocal(address: SocketAddr, udp_count: usize, tcp_count: usize) -> io::Result<BoundSockets> {
-    bind_with_retries(address, udp_count, tcp_count, true)
+    bind_with_retries(address, udp_count, tcp_count, BindOptions::default())
 }
 
 /// Binds `udp_count` UDP sockets and `tcp_count` TCP listeners to `address`. For port 0, retries until the
-/// chosen port is free for both UDP and TCP. `freebind` allows a nonlocal address.
-fn bind_with_retries(
+/// chosen port is free for both UDP and TCP.
+pub(crate) fn bind_with_retries(
     address: SocketAddr,
     udp_count: usize,
     tcp_count: usize,
-    freebind: bool,
+    options: BindOptions,
 ) -> io::Result<BoundSockets> {
     let max_count = if cfg!(target_os = "linux") { usize::MAX } else { 1 };
     let (udp_count, tcp_count) = (udp_count.min(max_count), tcp_count.min(max_count));
@@ -52,7 +62,7 @@ fn bind_with_retries(
         if address.port() == 0 && udp_count > 0 && tcp_count > 0 { MAX_BIND_ATTEMPTS } else { 1 };
     loop {
         attempts_left -= 1;
-        match try_bind_sockets(address, udp_count, tcp_count, freebind) {
+        match try_bind_sockets(address, udp_count, tcp_count, options) {
             Err(error) if error.kind() == io::ErrorKind::AddrInUse && attempts_left > 0 => {}
             result => return result,
         }
@@ -60,24 +70,30 @@ fn bind_with_retries(
 }
 
 /// Makes one attempt to bind `udp_count` UDP sockets and `tcp_count` TCP listeners to `address`, all on the
-/// same port. Fails if another process already uses the port. `freebind` allows a nonlocal address.
+/// same port. Fails if another process already uses the port.
 fn try_bind_sockets(
     mut address: SocketAddr,
     udp_count: usize,
     tcp_count: usize,
-    freebind: bool,
+    options: BindOptions,
 ) -> io::Result<BoundSockets> {
-    let mut listeners = BoundSockets { address, udp: Vec::new(), tcp: Vec::new() };
+    let mut listeners = BoundSockets {
+        address,
+        udp: Vec::new(),
+        tcp: Vec::new(),
+        distinct_udp: udp_count,
+        surplus_udp: Vec::new(),
+    };
     for kind in [Type::DGRAM, Type::STREAM] {
         let count = if kind == Type::DGRAM { udp_count } else { tcp_count };
-        if count > 0 && address.port() != 0 {
+        if count > 0 && address.port() != 0 && !options.joins_port {
             // With SO_REUSEPORT, a second server run by the same user would silently take half of the
             // queries. This trial bind without it fails if another process has the port.
-            create_socket(address, kind, freebind)?.bind(&address.into())?;
+            create_socket(address, kind, options)?.bind(&address.into())?;
         }
         for _ in 0..count {
-            let socket = create_socket(address, kind, freebind)?;
-            if count > 1 {
+            let socket = create_socket(address, kind, options)?;
+            if count > 1 || options.joins_port {
                 enable_reuse_port(&socket)?;
             }
             socket.bind(&address.into())?;
@@ -97,32 +113,70 @@ fn try_bind_sockets(
     Ok(listeners)
 }
 
-/// Creates a socket with all options that must be set before binding. `freebind` allows a nonlocal address.
-fn create_socket(address: SocketAddr, kind: Type, freebind: bool) -> io::Result<Socket> {
+/// Creates a socket with all options that must be set before binding.
+fn create_socket(address: SocketAddr, kind: Type, options: BindOptions) -> io::Result<Socket> {
     let socket = Socket::new(Domain::for_address(address), kind, None::<Protocol>)?;
     #[cfg(target_os = "linux")]
     match address {
-        _ if !freebind => {}
+        _ if !options.is_nonlocal => {}
         SocketAddr::V4(_) => socket.set_freebind_v4(true)?,
         SocketAddr::V6(_) => socket.set_freebind_v6(true)?,
     }
-    #[cfg(not(target_os = "linux"))]
-    let _ = freebind;
-    if address.is_ipv6() {
+    if address.is_ipv6() && !options.is_dual_stack {
         socket.set_only_v6(true)?; // IPv4 has its own listeners
     }
     if kind == Type::DGRAM {
-        // The system may silently limit the size (net.core.rmem_max).
-        let _ = socket.set_recv_buffer_size(SOCKET_BUFFER_BYTES);
+        request_receive_buffer(&socket);
+    }
+    configure_socket(&socket, address, kind)?;
+    Ok(socket)
+}
+
+/// Gives a socket that another process has bound to `address` the options of a new one. Its receive buffer
+/// never shrinks, because a more privileged process may have made it larger than this one can.
+pub(crate) fn configure_inherited(socket: &Socket, address: SocketAddr, kind: Type) -> io::Result<()> {
+    if kind == Type::STREAM {
+        socket.listen(BACKLOG)?;
+    } else {
+        let new = create_socket(address, kind, BindOptions::default())?;
+        if socket.recv_buffer_size()? < new.recv_buffer_size()? {
+            request_receive_buffer(socket);
+        }
+    }
+    configure_socket(socket, address, kind)
+}
+
+/// Sets the options that a listening socket of type `kind` on `address` needs, and that also work after
+/// binding.
+fn configure_socket(socket: &Socket, address: SocketAddr, kind: Type) -> io::Result<()> {
+    if kind == Type::DGRAM {
+        // The system may silently limit the size (net.core.wmem_max).
         let _ = socket.set_send_buffer_size(SOCKET_BUFFER_BYTES);
         socket.set_read_timeout(Some(STOP_POLL_INTERVAL))?;
         #[cfg(target_os = "linux")]
-        crate::udp::options::apply_udp_options(&socket, address)?;
+        crate::udp::options::apply_udp_options(socket, address)?;
+        #[cfg(not(target_os = "linux"))]
+        let _ = address;
     } else {
         socket.set_reuse_address(true)?; // connections from the previous run may still be in TIME_WAIT
         socket.set_nonblocking(true)?;
     }
-    Ok(socket)
+    Ok(())
+}
+
+/// Requests a large receive buffer for a UDP socket, which holds the queries that arrive during a restart.
+/// The system may silently limit the size (net.core.rmem_max).
+fn request_receive_buffer(socket: &Socket) {
+    let _ = socket.set_recv_buffer_size(SOCKET_BUFFER_BYTES);
+}
+
+/// Returns whether this machine has the IP address of `address`, or permits binding any address
+/// (net.ipv4.ip_nonlocal_bind).
+pub fn is_address_assigned(mut address: SocketAddr) -> bool {
+    address.set_port(0);
+    let socket = Socket::new(Domain::for_address(address), Type::DGRAM, None::<Protocol>);
+    let bound = socket.and_then(|socket| socket.bind(&address.into()));
+    !bound.is_err_and(|error| error.kind() == io::ErrorKind::AddrNotAvailable)
 }
 
 /// Sets `SO_REUSEPORT`, so that each worker thread can bind its own socket to the same address.
@@ -170,7 +224,11 @@ mod tests {
         // TEST-NET-1: no machine has it.
         let absent = "192.0.2.53:0".parse().unwrap();
         assert_eq!(bind_listeners(absent, 1, 1).unwrap_err().kind(), io::ErrorKind::AddrNotAvailable);
-        assert_ne!(bind_nonlocal(absent, 1, 1).unwrap().address.port(), 0);
+        let options = BindOptions { is_nonlocal: true, ..BindOptions::default() };
+        let bound = bind_with_retries(absent, 1, 1, options).unwrap();
+        assert_ne!(bound.address.port(), 0);
+        assert!(!is_address_assigned(bound.address));
+        assert!(is_address_assigned("127.0.0.1:53".parse().unwrap()));
     }
 
     #[test]

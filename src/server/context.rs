@@ -14,6 +14,7 @@ use crate::state_writer::StateWriter;
 use crate::stats::ServerStats;
 use crate::traffic::balancer::SharedQuality;
 use steerdns_core::authority::snapshot::SnapshotCell;
+use steerdns_net::socket_pool::SocketPool;
 
 /// Handles that most server tasks need. Each is cheap to clone, and none owns a task. A task that needs only
 /// one or two of them takes just those.
@@ -33,6 +34,8 @@ pub(crate) struct ServerContext {
     pub(crate) history_writer: Arc<HistoryWriter>,
     /// Sends commands to the git sync thread, if there is one.
     pub(crate) git_sync: Option<GitSyncHandle>,
+    /// The listening sockets.
+    pub(crate) sockets: Arc<SocketPool>,
     pub(crate) state_dir: PathBuf,
     /// Writes the files in the state directory.
     pub(crate) state_writer: Arc<StateWriter>,

@@ -19,6 +19,7 @@ use crate::state_writer::StateWriter;
 use steerdns_config::server::ServerConfig;
 use steerdns_core::authority::snapshot::SnapshotCell;
 use steerdns_io::state::StateDirLock;
+use steerdns_net::socket_pool::SocketPool;
 
 /// A running server.
 #[derive(Debug)]
@@ -65,6 +66,11 @@ impl Server {
     /// Returns the addresses of the HTTPS listener.
     pub fn https_addresses(&self) -> &[SocketAddr] {
         self.handle.context.stats.https_addresses()
+    }
+
+    /// Returns the server's listening sockets.
+    pub fn sockets(&self) -> &Arc<SocketPool> {
+        &self.handle.context.sockets
     }
 
     /// Returns the shared cell that holds the current snapshot, the immutable state from which queries are
@@ -119,6 +125,7 @@ impl Server {
     /// Stops the server gracefully: stops accepting connections, sends in-flight responses, and saves the
     /// nodes' health status for the next run.
     pub fn stop(self) {
+        self.sockets().close_all();
         self.stop.store(true, Ordering::Relaxed);
         let _ = self.shutdown_tx.send(true);
         for thread in self.threads {

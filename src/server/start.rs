@@ -79,6 +79,7 @@ use steerdns_io::load::geo_data::ActiveGeoSources;
 use steerdns_io::load::{LoadedConfig, TrackedLoad};
 use steerdns_io::state::{self, CorruptStateFile, OVERRIDES_FILE};
 use steerdns_net::panics;
+use steerdns_net::socket_pool::SocketPool;
 
 /// Loads the entire configuration. Repository files come from the given working copy, or else from the active
 /// one. `demo` supplies its own loader.
@@ -96,15 +97,17 @@ impl fmt::Display for StartError {
 
 /// Binds the sockets and starts serving `initial`. `loader` loads the configuration for each reload.
 pub fn start_server(initial: InitialConfig, loader: &ConfigLoadFn) -> Result<Server, StartError> {
-    start_with_early_server(None, initial, loader)
+    start_with_early_server(None, initial, loader, &Arc::default())
 }
 
 /// Starts serving the configuration `initial`, like [`start_server`]. Takes over the sockets and DNS threads
 /// of the [`EarlyServer`], which answers for static names during a slow initial load, if one was started.
+/// Listeners use the inherited sockets in `sockets` where possible, and the others are closed.
 pub fn start_with_early_server(
     early_server: Option<EarlyServer>,
     initial: InitialConfig,
     loader: &ConfigLoadFn,
+    sockets: &Arc<SocketPool>,
 ) -> Result<Server, StartError> {
     let InitialConfig { mut loaded, file_versions, rejection_errors, pending_removals } = initial;
     let meets_expectations = log_load_diagnostics(&loaded);
@@ -118,7 +121,11 @@ pub fn start_with_early_server(
             }
             None => {
                 let stats = ServerStats::new(Instant::now()).with_start_time(unix_now());
-                (Arc::default(), Arc::new(stats), ListenerState::Bound(BoundListeners::bind(&loaded.server)?))
+                (
+                    Arc::default(),
+                    Arc::new(stats),
+                    ListenerState::Bound(BoundListeners::bind(&loaded.server, sockets)?),
+                )
             }
         };
     #[cfg(unix)]
@@ -173,6 +180,7 @@ pub fn start_with_early_server(
         committer,
         history_writer,
         git_sync,
+        sockets: Arc::clone(sockets),
         state_dir,
         state_writer,
         shutdown,

@@ -34,6 +34,7 @@ use steerdns_io::load::load_without_geo_data;
 use steerdns_net::deferred::{SlowPathJob, slow_path_channel};
 use steerdns_net::handler::HandlerContext;
 use steerdns_net::panics;
+use steerdns_net::socket_pool::SocketPool;
 
 /// A load that takes longer than this starts a [`EarlyServer`]. Most configurations load faster and do not
 /// need to be read twice.
@@ -129,7 +130,7 @@ impl EarlyServer {
     /// - Another server is using the state directory, so this one will not start.
     /// - The process must switch to another user first.
     /// - A socket cannot be bound.
-    fn try_start(config: ServerConfig, mut plan: Plan) -> Option<EarlyServer> {
+    fn try_start(config: ServerConfig, mut plan: Plan, sockets: &Arc<SocketPool>) -> Option<EarlyServer> {
         let needs_state_dir =
             plan.served_zones.iter().any(|zone| zone.secondaries.follows_health || zone.dnssec.is_some())
                 || plan.accepts_updates();
@@ -142,7 +143,7 @@ impl EarlyServer {
         let snapshot = Snapshot { is_warming_up: true, ..Snapshot::all_up(Arc::new(plan)) };
         let snapshot_cell = Arc::new(SnapshotCell::new(snapshot));
         // The full server will try to bind the same sockets and report the error.
-        let listeners = BoundListeners::bind(&config).ok()?;
+        let listeners = BoundListeners::bind(&config, sockets).ok()?;
         let dns_threads = DnsThreads::start(listeners, &config, &snapshot_cell, &stats).ok()?;
         let addresses: Vec<String> = dns_threads.addresses.iter().map(ToString::to_string).collect();
         tracing::info!(
@@ -176,12 +177,13 @@ pub struct EarlyServeTimer {
 
 impl EarlyServeTimer {
     /// Starts a timer that launches an [`EarlyServer`], which answers for static names, if the initial load
-    /// is slow. Call this when loading of the steerdns.toml at `config_path` begins.
-    pub fn start(config_path: PathBuf) -> EarlyServeTimer {
+    /// is slow. Call this when loading of the steerdns.toml at `config_path` begins. The server gets
+    /// its sockets from `sockets`.
+    pub fn start(config_path: PathBuf, sockets: &Arc<SocketPool>) -> EarlyServeTimer {
         let (loading_tx, load_done) = channel();
         let early_server = Arc::new(Mutex::new(Ok(None)));
-        let slot = Arc::clone(&early_server);
-        drop(spawn_named("front", move || serve_early_if_slow(config_path, &load_done, &slot)));
+        let (slot, sockets) = (Arc::clone(&early_server), Arc::clone(sockets));
+        drop(spawn_named("front", move || serve_early_if_slow(config_path, &sockets, &load_done, &slot)));
         EarlyServeTimer { loading_tx, early_server }
     }
 
@@ -199,6 +201,7 @@ impl EarlyServeTimer {
 /// holds `Err` because the load has since finished.
 fn serve_early_if_slow(
     config_path: PathBuf,
+    sockets: &Arc<SocketPool>,
     load_done: &Receiver<()>,
     slot: &Mutex<Result<Option<EarlyServer>, ()>>,
 ) {
@@ -208,7 +211,7 @@ fn serve_early_if_slow(
     let Some((config, plan)) = load_without_geo_data(&config_path) else { return };
     let mut slot = lock_ignore_poison(slot);
     if slot.is_ok() {
-        *slot = Ok(EarlyServer::try_start(config, plan));
+        *slot = Ok(EarlyServer::try_start(config, plan, sockets));
     }
 }
 
@@ -276,7 +279,8 @@ mod tests {
     #[test]
     fn static_names_are_served_during_load_and_the_sockets_are_reused() {
         let (_directory, config_path) = write_test_config();
-        let timer = EarlyServeTimer::start(config_path.clone());
+        let sockets = Arc::default();
+        let timer = EarlyServeTimer::start(config_path.clone(), &sockets);
         let early_address = || {
             timer
                 .early_server
@@ -294,7 +298,7 @@ mod tests {
         let loader: ConfigLoadFn =
             Arc::new(move |_: Option<&Path>| ConfigLoader::new(&config_path).load_tracked());
         let initial = InitialConfig::from_load(loader(None)).unwrap();
-        let server = start_with_early_server(timer.finish(), initial, &loader).unwrap();
+        let server = start_with_early_server(timer.finish(), initial, &loader, &sockets).unwrap();
         assert_eq!(server.addresses(), [address]);
         assert_eq!(poll_until_some(|| query_last_byte(address, "play")), 11);
         server.stop();
@@ -306,12 +310,12 @@ mod tests {
         let (config, plan) = load_without_geo_data(&config_path).unwrap();
         fs::create_dir_all(&config.state).unwrap();
         let _other = UnixListener::bind(control::socket_path(&config.state)).unwrap();
-        assert!(EarlyServer::try_start(config, plan).is_none());
+        assert!(EarlyServer::try_start(config, plan, &Arc::default()).is_none());
     }
 
     #[test]
     fn finished_load_starts_no_early_server() {
-        let timer = EarlyServeTimer::start("no/such/steerdns.toml".into());
+        let timer = EarlyServeTimer::start("no/such/steerdns.toml".into(), &Arc::default());
         assert!(timer.finish().is_none());
     }
 }

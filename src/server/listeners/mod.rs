@@ -26,6 +26,7 @@ use steerdns_config::server::udp::UdpEngine;
 use steerdns_core::authority::answer::worker::{Transport, Worker};
 use steerdns_core::topology::cluster::IpFamily;
 use steerdns_net::handler::HandlerContext;
+use steerdns_net::socket_pool::SocketPool;
 use steerdns_net::stream::{ConnectionCounters, ConnectionLimits, StreamProtocol};
 use steerdns_net::{hickory, listen, stream, udp_portable};
 
@@ -46,12 +47,16 @@ pub(crate) struct BoundListeners {
 impl BoundListeners {
     /// Binds all plain DNS sockets, failing if any of them cannot be bound. Also binds the encrypted
     /// listeners whose addresses are free, and attaches XDP if it is configured and available.
-    pub(crate) fn bind(config: &ServerConfig) -> Result<BoundListeners, StartError> {
+    pub(crate) fn bind(
+        config: &ServerConfig,
+        sockets: &Arc<SocketPool>,
+    ) -> Result<BoundListeners, StartError> {
         let threads = udp_thread_count(config);
-        let encrypted = config.https.as_ref().map(|https| Box::new(EncryptedListeners::bind(&https.value)));
+        let encrypted =
+            config.https.as_ref().map(|https| Box::new(EncryptedListeners::bind(&https.value, sockets)));
         let mut result = BoundListeners { addresses: Vec::new(), plain: Vec::new(), encrypted, xdp: None };
         for address in &config.listen {
-            let bound = listen::bind_listeners(*address, threads, 1);
+            let bound = sockets.bind(*address, threads, 1);
             let bound = bound.map_err(|error| StartError(format_bind_error(*address, &error)))?;
             result.addresses.push(bound.address);
             result.plain.push(bound);

@@ -1,6 +1,5 @@
 //! The encrypted listeners: HTTPS, DNS over TLS and DNS over QUIC.
 
-use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -24,9 +23,10 @@ use steerdns_core::observability::status::SteeringDrainTiming;
 use steerdns_core::topology::cluster::IpFamily;
 use steerdns_net::handler::HandlerContext;
 use steerdns_net::http::HttpListenerConfig;
+use steerdns_net::socket_pool::SocketPool;
 use steerdns_net::stream::{ConnectionLimits, StreamProtocol};
 use steerdns_net::tls_cert::CertResolver;
-use steerdns_net::{listen, quic, stream};
+use steerdns_net::{quic, stream};
 
 /// How often the certificate files are reread.
 const CERT_REFRESH_INTERVAL: Duration = Duration::from_secs(1);
@@ -50,7 +50,7 @@ impl EncryptedListeners {
     /// Never fails, because port 53 must not depend on these listeners. Without a valid certificate,
     /// handshakes fail until the files contain one. An address that is already in use, for example by a web
     /// server, stays closed.
-    pub(crate) fn bind(settings: &HttpsConfig) -> EncryptedListeners {
+    pub(crate) fn bind(settings: &HttpsConfig, sockets: &SocketPool) -> EncryptedListeners {
         let identity = settings.identity.clone();
         let identity = identity.map(|files| Arc::new(CertResolver::new(files.certificate, files.key)));
         if let Some(Err(message)) = identity.as_ref().map(|identity| identity.reload_if_changed()) {
@@ -62,19 +62,7 @@ impl EncryptedListeners {
         }
         let mut bind_errors = Vec::new();
         let mut bind = |address: &SocketAddr, udp, tcp| {
-            let bound = listen::bind_listeners(*address, udp, tcp).or_else(|error| {
-                if error.kind() != ErrorKind::AddrNotAvailable {
-                    return Err(error);
-                }
-                let bound = listen::bind_nonlocal(*address, udp, tcp).map_err(|_| error)?;
-                tracing::warn!(
-                    target: "steerdns::server::encrypted",
-                    "`{address}` is not assigned to this machine yet; the `[https]` listener will accept \
-                     connections once the address is assigned"
-                );
-                Ok(bound)
-            });
-            let bound = bound.map_err(|error| {
+            let bound = sockets.bind(*address, udp, tcp).map_err(|error| {
                 let message = format_bind_error(*address, &error);
                 tracing::error!(
                     target: "steerdns::server::encrypted",

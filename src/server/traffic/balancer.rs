@@ -209,6 +209,7 @@ mod tests {
         let audit_log = Arc::new(AuditLog::new(state_dir.clone(), Arc::clone(&state_writer), Arc::default()));
         let history_writer = Arc::default();
         let context = ServerContext {
+            sockets: Arc::default(),
             committer: UpdateCommitter::new_stopped(&audit_log),
             snapshot_cell,
             stats,
