@@ -65,6 +65,8 @@
 //!
 //! - **Reload** (SIGHUP, a command, a changed file or a new Git commit): `server/config` compiles a new plan
 //!   while the old one serves, and applies it completely or not at all.
+//! - **Restart**: systemd holds the listening sockets (`cli/fd_store`), and the next process takes them from
+//!   `net/socket_pool` with the queries that arrived in between.
 //! - **Operator request**: `io/admin` authenticates and parses it, and `server/admin` executes it and writes the
 //!   audit log. `server/fleet` replicates it to the other nameservers.
 //! - **Dynamic update** (RFC 2136): `server/dynamic_update` journals and replicates it before it responds.

@@ -231,8 +231,8 @@ impl PoolEntry {
 }
 
 /// Returns the distinct sockets of type `kind` for `count` threads on `address`: all available ones among
-/// `entries`, even if they are more than `count`, and then new ones with `options`. Returns fewer than `count`
-/// if the system does not permit adding to the inherited ones.
+/// `entries`, even if they are more than `count`, and then new ones with `options`. Returns fewer than
+/// `count` if the system does not permit adding to the inherited ones.
 fn gather_sockets(
     entries: &[PoolEntry],
     address: SocketAddr,
@@ -316,4 +316,63 @@ fn collect_addresses<'e>(entries: impl Iterator<Item = &'e PoolEntry>) -> Vec<So
     addresses.sort_unstable();
     addresses.dedup();
     addresses
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use super::*;
+
+    /// Returns a pool that has inherited one UDP socket on a free port of `ip`, and that socket.
+    fn inherit_udp_socket(ip: [u8; 4]) -> (SocketPool, UdpSocket) {
+        let socket = listen::bind_listeners((ip, 0).into(), 1, 0).unwrap().udp.remove(0);
+        let pool = SocketPool::default();
+        // systemd passes a socket twice if a socket unit and the store both hold it.
+        for _ in 0..2 {
+            pool.adopt(socket.try_clone().unwrap().into()).unwrap();
+        }
+        (pool, socket)
+    }
+
+    #[test]
+    fn an_inherited_socket_is_used_once_and_more_threads_get_new_ones() {
+        let (pool, inherited) = inherit_udp_socket([127, 0, 0, 1]);
+        let address = inherited.local_addr().unwrap();
+        let bound = pool.bind(address, 3, 0).unwrap();
+        assert_eq!((bound.udp.len(), bound.distinct_udp, bound.surplus_udp.len()), (3, 3, 0));
+        assert_eq!(pool.list_in_use().unwrap()[0].0, read_socket_id(&inherited.into()).unwrap());
+        assert_eq!(pool.bind(address, 1, 0).unwrap_err().kind(), io::ErrorKind::AddrInUse);
+    }
+
+    #[test]
+    fn fewer_threads_leave_surplus_sockets_that_are_not_passed_on() {
+        let pool = SocketPool::default();
+        let address = pool.bind(([127, 0, 0, 1], 0).into(), 3, 0).unwrap().address;
+        pool.release_all();
+        let bound = pool.bind(address, 1, 0).unwrap();
+        assert_eq!((bound.udp.len(), bound.surplus_udp.len()), (1, 2));
+        assert!(pool.close_unused().is_empty(), "the address is still in use");
+        assert_eq!((pool.list_in_use().unwrap().len(), pool.closed_sockets().len()), (1, 2));
+    }
+
+    #[test]
+    fn an_inherited_wildcard_does_not_block_a_specific_address() {
+        let (pool, inherited) = inherit_udp_socket([0, 0, 0, 0]);
+        let wildcard = inherited.local_addr().unwrap();
+        let specific = SocketAddr::from(([127, 0, 0, 1], wildcard.port()));
+        pool.bind(specific, 2, 0).unwrap();
+        assert_eq!(pool.close_unused(), [wildcard]);
+        assert_eq!(pool.addresses_in_use(), [specific]);
+    }
+
+    #[test]
+    fn threads_share_sockets_that_cannot_be_added_to() {
+        let (_, socket) = inherit_udp_socket([127, 0, 0, 1]);
+        let address = socket.local_addr().unwrap();
+        let (shared, surplus) = assign_to_threads::<UdpSocket>(vec![socket.into()], 3).unwrap();
+        assert_eq!(
+            shared.iter().map(|socket| socket.local_addr().unwrap()).collect::<Vec<_>>(),
+            [address; 3]
+        );
+        assert!(surplus.is_empty());
+    }
 }

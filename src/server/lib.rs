@@ -14,7 +14,7 @@
 //! | `start`, `lifecycle` | start a server; inspect and stop a running one |
 //! | `context` | the handles that most tasks need |
 //! | `config` | initial load, reloads, file watching, git sync, rollbacks, the removal guard, background work after a load |
-//! | `listeners` | DNS sockets and threads (plain, TLS, XDP), the slow path, early serving, the cookie secret, query logging |
+//! | `listeners` | DNS sockets and threads (plain, TLS, XDP), bind errors, the slow path, early serving, the cookie secret, query logging |
 //! | `publishing` | the publishing task, its request channel, the handle for operator requests, the event log |
 //! | `traffic` | the prober, overrides, drills, manual failback, and balancing by latency and load |
 //! | `dynamic_update` | record changes: dynamic zones and ACME challenges |

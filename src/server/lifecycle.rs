@@ -21,6 +21,10 @@ use steerdns_core::authority::snapshot::SnapshotCell;
 use steerdns_io::state::StateDirLock;
 use steerdns_net::socket_pool::SocketPool;
 
+/// How long a stopping server waits for the responses to queries that its DNS threads deferred, such as
+/// UPDATEs.
+const SLOW_PATH_DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// A running server.
 #[derive(Debug)]
 pub struct Server {
@@ -32,6 +36,8 @@ pub struct Server {
     /// Signals the tasks to stop.
     pub(crate) shutdown_tx: watch::Sender<bool>,
     pub(crate) threads: Vec<JoinHandle<()>>,
+    /// Answers the deferred queries, and exits after the DNS threads.
+    pub(crate) slow_path_task: tokio::task::JoinHandle<()>,
     pub(crate) runtime: Runtime,
     /// Runs only probes.
     pub(crate) probe_runtime: Runtime,
@@ -123,14 +129,20 @@ impl Server {
     }
 
     /// Stops the server gracefully: stops accepting connections, sends in-flight responses, and saves the
-    /// nodes' health status for the next run.
+    /// nodes' health status for the next run. Unread queries stay queued in any socket that another process
+    /// holds.
     pub fn stop(self) {
         self.sockets().close_all();
         self.stop.store(true, Ordering::Relaxed);
-        let _ = self.shutdown_tx.send(true);
         for thread in self.threads {
             let _ = thread.join();
         }
+        // Deferred queries need the other tasks, so those stop afterward.
+        let slow_path_task = self.slow_path_task;
+        let _ = self
+            .runtime
+            .block_on(async { tokio::time::timeout(SLOW_PATH_DRAIN_TIMEOUT, slow_path_task).await });
+        let _ = self.shutdown_tx.send(true);
         let _ = self.publisher_thread.join();
         self.probe_runtime.shutdown_background();
         for task in self.tasks {

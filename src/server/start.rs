@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 use std::fmt;
-use std::net::SocketAddr;
+use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::mpsc as std_mpsc;
@@ -17,7 +17,7 @@ use tokio::task::JoinHandle;
 use crate::admin::audit_log::AuditLog;
 use crate::admin::backend::ServerBackend;
 use crate::admin::world_map::WorldMapBuilder;
-use crate::admin::{start_admin_listener, start_control_socket};
+use crate::admin::{bind_admin_listener, start_admin_listener, start_control_socket};
 use crate::alerts::{AlertInputs, restore_alert_status, supervise_alerting, unix_now};
 use crate::config::file_watcher::{self, WatchedFiles};
 use crate::config::git_sync::{GitSync, GitSyncHandle};
@@ -38,6 +38,7 @@ use crate::history::HistoryWriter;
 use crate::history::recorder::RecorderHandle;
 use crate::lifecycle::Server;
 use crate::listeners::BoundListeners;
+use crate::listeners::bind_policy::log_missing_addresses;
 use crate::listeners::cookie_secret::LocalCookieSecret;
 use crate::listeners::early_serve::{DnsThreads, EarlyServer, ListenerState};
 use crate::listeners::slow_path;
@@ -120,6 +121,8 @@ pub fn start_with_early_server(
                 (snapshot_cell, stats, ListenerState::Serving(Box::new(dns_threads)))
             }
             None => {
+                // An early server that failed or was stopped may have used some of the sockets.
+                sockets.release_all();
                 let stats = ServerStats::new(Instant::now()).with_start_time(unix_now());
                 (
                     Arc::default(),
@@ -128,6 +131,7 @@ pub fn start_with_early_server(
                 )
             }
         };
+    let admin_listener = bind_remaining_sockets(&loaded.server, listener_state.addresses(), sockets, &stats)?;
     #[cfg(unix)]
     drop_privileges(&loaded.server, &file_versions)?;
     drop_capabilities(&loaded.server, &loaded.plan);
@@ -196,7 +200,8 @@ pub fn start_with_early_server(
     let backend: SharedBackend = Arc::new(ServerBackend::new(&config, handle.clone(), world_map, addresses));
     stats.readiness().restore(state_dir);
     restore_alert_status(state_dir, stats);
-    let (admin_address, admin_task) = start_admin_listener(&control, &config, &backend, shutdown)?.unzip();
+    let (admin_address, admin_task) =
+        start_admin_listener(&control, admin_listener, &backend, shutdown)?.unzip();
     let control_task = start_control_socket(&control, &config, &backend, stats, shutdown)?;
     #[cfg(unix)]
     log_security_warnings(&config);
@@ -205,7 +210,7 @@ pub fn start_with_early_server(
         listener_state.ensure_serving(&config, snapshot_cell, stats)?;
     let config_tx = watch::Sender::new(Arc::clone(&config));
     let query_logger = taps.start_logger(config_tx.subscribe(), Arc::clone(stats))?;
-    control.spawn(slow_path::run_slow_path(
+    let slow_path_task = control.spawn(slow_path::run_slow_path(
         slow_path_queue,
         Arc::clone(snapshot_cell),
         Arc::clone(stats),
@@ -285,6 +290,7 @@ pub fn start_with_early_server(
         stop,
         shutdown_tx,
         threads,
+        slow_path_task,
         runtime: control,
         probe_runtime,
         publisher_thread,
@@ -308,6 +314,35 @@ fn lock_state_dir(state_dir: &Path) -> Result<state::StateDirLock, StartError> {
             state_dir.display()
         ))
     })
+}
+
+/// Completes `sockets` once the DNS listeners are bound to `dns_addresses`: binds the admin and fleet
+/// listeners, closes the inherited sockets that are no longer configured, and reports addresses that the
+/// machine does not have. Returns the admin listener, if there is one.
+fn bind_remaining_sockets(
+    config: &ServerConfig,
+    dns_addresses: &[SocketAddr],
+    sockets: &SocketPool,
+    stats: &ServerStats,
+) -> Result<Option<TcpListener>, StartError> {
+    let admin_listener = bind_admin_listener(config, sockets, stats)?;
+    let fleet_address = config.fleet.as_ref().and_then(|fleet| fleet.value.listen);
+    if let Some(address) = fleet_address.filter(|address| address.port() != 0) {
+        sockets.reserve_tcp(address);
+    }
+    for address in sockets.close_unused() {
+        tracing::info!(
+            target: "steerdns::server::start",
+            "closed the inherited sockets on `{address}` because no configured listener uses them"
+        );
+    }
+    log_missing_addresses(&sockets.addresses_in_use());
+    // A missing `[https]` address is only logged: standby machines normally lack it.
+    let admin_address = admin_listener.as_ref().and_then(|listener| listener.local_addr().ok());
+    stats
+        .listeners()
+        .watch_addresses(dns_addresses.iter().copied().chain(admin_address).chain(fleet_address));
+    Ok(admin_listener)
 }
 
 /// Checks the system clock against the state directory, moves damaged files aside, and starts two background

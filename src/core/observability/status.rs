@@ -76,6 +76,8 @@ pub struct ServerStatus {
     pub capacity_short: f64,
     /// The overrides that operators set at runtime.
     pub overrides: Vec<OverrideStatus>,
+    /// The changed settings of steerdns.toml that take effect only after a restart, such as `listen`.
+    pub restart_required: Vec<String>,
     /// State files that cannot be written.
     pub unwritten: Vec<FileFaultStatus>,
     /// Third-party files that are unusable.

@@ -9,7 +9,8 @@
 //! ```
 //!
 //! The crate's `unsafe` code is here, in `batch` (memory shared with the kernel) and `options` (socket
-//! options that socket2 lacks), in `xdp::kernel`, and in `server::config::post_load` (allocator settings).
+//! options that socket2 lacks), in `xdp::kernel`, in `server::config::post_load` (allocator settings), and in
+//! `cli::fd_store` (descriptors from systemd).
 
 pub(crate) mod batch;
 pub mod options;

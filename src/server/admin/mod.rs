@@ -6,7 +6,8 @@ pub(crate) mod backend;
 mod withdrawal;
 pub(crate) mod world_map;
 
-use std::net::SocketAddr;
+use std::io;
+use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -15,6 +16,7 @@ use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 
 use crate::alerts::unix_now;
+use crate::listeners::bind_policy::is_first_start;
 use crate::listeners::format_bind_error;
 use crate::start::StartError;
 use crate::stats::ServerStats;
@@ -22,20 +24,41 @@ use steerdns_config::server::ServerConfig;
 use steerdns_io::admin::backend::SharedBackend;
 use steerdns_io::admin::control::{self, ControlBindError, SOCKET_FILE};
 use steerdns_io::admin::http;
+use steerdns_net::socket_pool::SocketPool;
 
-/// Starts the admin listener, if one is configured. Returns its address and a task that finishes after the
-/// last response is sent.
+/// Gets the socket of the admin listener from `sockets`, if one is configured. An error is fatal only on the
+/// first start with a state directory. Later it raises an alert, because DNS must not depend on this
+/// listener.
+pub(crate) fn bind_admin_listener(
+    config: &ServerConfig,
+    sockets: &SocketPool,
+    stats: &ServerStats,
+) -> Result<Option<TcpListener>, StartError> {
+    let Some(admin) = &config.admin else { return Ok(None) };
+    match sockets.bind_tcp(admin.listen).map_err(|error| format_bind_error(admin.listen, &error)) {
+        Ok(listener) => Ok(Some(listener)),
+        Err(message) if is_first_start(config) => Err(StartError(message)),
+        Err(message) => {
+            tracing::error!(target: "steerdns::server::desks", "skipped the admin listener: {message}");
+            stats.listeners().record_closed(message.into(), unix_now());
+            Ok(None)
+        }
+    }
+}
+
+/// Serves the dashboard and the API on `listener`, if there is one. Returns its address and a task that
+/// finishes after the last response is sent.
 pub(crate) fn start_admin_listener(
     runtime: &Runtime,
-    config: &ServerConfig,
+    listener: Option<TcpListener>,
     backend: &SharedBackend,
     shutdown: &watch::Receiver<bool>,
 ) -> Result<Option<(SocketAddr, JoinHandle<()>)>, StartError> {
-    let Some(admin) = &config.admin else { return Ok(None) };
-    let address = admin.listen;
-    let listener = runtime.block_on(tokio::net::TcpListener::bind(address));
-    let listener = listener.map_err(|error| StartError(format_bind_error(address, &error)))?;
-    let address = listener.local_addr().unwrap_or(address);
+    let Some(listener) = listener else { return Ok(None) };
+    let start_error = |error: io::Error| StartError(format!("cannot start the admin listener: {error}"));
+    let address = listener.local_addr().map_err(start_error)?;
+    let listener = runtime.block_on(async { tokio::net::TcpListener::from_std(listener) });
+    let listener = listener.map_err(start_error)?;
     let (stop, stopped) = oneshot::channel();
     let (mut shutdown, backend) = (shutdown.clone(), backend.clone());
     runtime.spawn(async move {

@@ -39,8 +39,8 @@ use steerdns_core::observability::alert::evaluate::{
 };
 use steerdns_core::observability::alert::expiry::expiry_conditions;
 use steerdns_core::observability::alert::file_faults::{
-    FileFault, closed_listener_condition, listener_certificate_condition, lost_state_conditions,
-    unusable_source_conditions, unwritable_state_condition,
+    FileFault, listener_certificate_condition, lost_state_conditions, unusable_source_conditions,
+    unwritable_state_condition,
 };
 use steerdns_core::observability::alert::flapping::FlapMonitor;
 use steerdns_core::observability::alert::git_sync::repository_conditions;
@@ -60,6 +60,7 @@ use steerdns_core::observability::eviction::hook::EvictionHook;
 use steerdns_io::admin::events::EventKind;
 use steerdns_io::load::LoadedConfig;
 use steerdns_io::state::{self, ALERTS_FILE, StoredAlerts};
+use steerdns_net::listen::is_address_assigned;
 
 /// How often alert conditions are evaluated. A problem that ends sooner needs no alert.
 const EVAL_INTERVAL: Duration = Duration::from_millis(500);
@@ -304,9 +305,7 @@ fn collect_server_conditions(
     conditions.extend(certificate.and_then(|cert| {
         listener_certificate_condition(cert.remaining_validity(), cert.validity_period(), now)
     }));
-    conditions.extend(
-        stats.listener_errors().and_then(|(closed, since)| closed_listener_condition(closed, *since)),
-    );
+    conditions.extend(stats.listeners().alert_conditions(is_address_assigned, now));
     conditions.extend(slow_path_monitor.update(stats.slow_path_rejections(), Instant::now(), now));
     conditions.extend({
         let (mut clocks, instant) = (stats.clock_monitor(), Instant::now());

@@ -405,7 +405,8 @@ struct ReloadRemovals<'l> {
 }
 
 /// Logs a successful reload and what it changes, such as added or removed zones, and returns that text as the
-/// reply for the operator. `startup_config` is used to list the changed settings that require a restart.
+/// reply for the operator. `startup_config` is used to list the changed settings that require a restart,
+/// which are also recorded in `stats`.
 fn report_reload(
     loaded: &LoadedConfig,
     old_plan: &Plan,
@@ -448,6 +449,7 @@ fn report_reload(
     if !changed.is_empty() {
         message += &format!("; restart required to apply changes to {}", changed.join(", "));
     }
+    stats.listeners().set_pending_restart(changed, unix_now());
     if let Some(destructive) = removals.destructive {
         message += &format!("\n{}", destructive.format_warning());
     }

@@ -327,7 +327,7 @@ impl Fleet {
     async fn accept_peers(self: Arc<Fleet>) {
         let Some(address) = self.settings.listen else { return };
         loop {
-            match TcpListener::bind(address).await {
+            match self.shared.sockets.bind_tcp(address).and_then(TcpListener::from_std) {
                 Ok(listener) => {
                     self.faults.clear(FleetFault::NotListening);
                     return Arc::clone(&self.mesh).accept_loop(listener).await;

@@ -39,6 +39,11 @@ use steerdns_net::socket_pool::SocketPool;
 /// A load that takes longer than this starts a [`EarlyServer`]. Most configurations load faster and do not
 /// need to be read twice.
 const EARLY_SERVE_DELAY: Duration = Duration::from_secs(1);
+/// Replaces [`EARLY_SERVE_DELAY`] if the inherited sockets can queue more queries than an [`EarlyServer`],
+/// which would read steered queries only to drop them. After this long, their senders have given up anyway.
+const QUEUED_EARLY_SERVE_DELAY: Duration = Duration::from_secs(10);
+/// How much of a socket's receive buffer a query takes on Linux, including the kernel's overhead.
+const QUEUED_QUERY_BYTES: usize = 832;
 
 /// The threads that answer queries, and the state they share with the server's tasks.
 #[derive(Debug)]
@@ -205,7 +210,9 @@ fn serve_early_if_slow(
     load_done: &Receiver<()>,
     slot: &Mutex<Result<Option<EarlyServer>, ()>>,
 ) {
-    if load_done.recv_timeout(EARLY_SERVE_DELAY) != Err(RecvTimeoutError::Timeout) {
+    let has_large_queues = sockets.udp_buffer_bytes() / QUEUED_QUERY_BYTES > slow_path::QUEUE_CAPACITY;
+    let delay = if has_large_queues { QUEUED_EARLY_SERVE_DELAY } else { EARLY_SERVE_DELAY };
+    if load_done.recv_timeout(delay) != Err(RecvTimeoutError::Timeout) {
         return;
     }
     let Some((config, plan)) = load_without_geo_data(&config_path) else { return };

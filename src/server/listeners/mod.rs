@@ -1,9 +1,11 @@
 //! Binds the DNS sockets and starts the threads that serve them.
 
+pub(crate) mod bind_policy;
 pub(crate) mod cookie_secret;
 pub mod early_serve;
 pub(crate) mod query_log;
 pub(crate) mod slow_path;
+mod surplus;
 pub(crate) mod tls;
 #[cfg(unix)]
 pub(crate) mod tsig_log;
@@ -17,6 +19,7 @@ use std::thread::{self, JoinHandle};
 use self::query_log::QueryTapSet;
 use self::tls::EncryptedListeners;
 use self::xdp::XdpEngine;
+use crate::alerts::unix_now;
 use crate::process::file_budget::FileBudget;
 use crate::process::threads::spawn_named;
 use crate::start::StartError;
@@ -39,28 +42,28 @@ pub(crate) struct BoundListeners {
     /// The plain DNS addresses, including any ports that the OS chose.
     pub(crate) addresses: Vec<SocketAddr>,
     plain: Vec<listen::BoundSockets>,
+    /// One message for each plain DNS address that was skipped.
+    bind_errors: Vec<Arc<str>>,
+    sockets: Arc<SocketPool>,
     encrypted: Option<Box<EncryptedListeners>>,
     /// The attached XDP engine, or why it is unavailable. `None` if XDP is not configured.
     xdp: Option<Result<Box<XdpEngine>, String>>,
 }
 
 impl BoundListeners {
-    /// Binds all plain DNS sockets, failing if any of them cannot be bound. Also binds the encrypted
-    /// listeners whose addresses are free, and attaches XDP if it is configured and available.
+    /// Gets the sockets of the plain and encrypted DNS listeners from `sockets`, and attaches XDP if it is
+    /// configured and available. [`bind_policy`] decides which errors are fatal.
     pub(crate) fn bind(
         config: &ServerConfig,
         sockets: &Arc<SocketPool>,
     ) -> Result<BoundListeners, StartError> {
-        let threads = udp_thread_count(config);
+        let (plain, bind_errors) =
+            bind_policy::bind_dns_addresses(config, sockets, udp_thread_count(config))?;
+        let addresses = plain.iter().map(|bound| bound.address).collect();
         let encrypted =
             config.https.as_ref().map(|https| Box::new(EncryptedListeners::bind(&https.value, sockets)));
-        let mut result = BoundListeners { addresses: Vec::new(), plain: Vec::new(), encrypted, xdp: None };
-        for address in &config.listen {
-            let bound = sockets.bind(*address, threads, 1);
-            let bound = bound.map_err(|error| StartError(format_bind_error(*address, &error)))?;
-            result.addresses.push(bound.address);
-            result.plain.push(bound);
-        }
+        let sockets = Arc::clone(sockets);
+        let mut result = BoundListeners { addresses, plain, bind_errors, sockets, encrypted, xdp: None };
         result.xdp = config
             .udp
             .xdp
@@ -95,16 +98,32 @@ impl BoundListeners {
         let (mut streams, mut first_sockets) = (Vec::new(), Vec::new());
         let max_len = usize::from(config.edns_size);
         stats.udp().set_socket_engine(config.udp.engine.effective_name());
+        for message in self.bind_errors {
+            stats.listeners().record_closed(message, unix_now());
+        }
+        let surplus_context = HandlerContext { stop: Arc::default(), ..handler_context.clone() };
+        if self.plain.iter().any(|listeners| !listeners.surplus_udp.is_empty()) {
+            let (stop, surplus_stop) = (Arc::clone(&handler_context.stop), Arc::clone(&surplus_context.stop));
+            threads.push(surplus::spawn_surplus_timer(self.sockets, stop, surplus_stop));
+        }
         for listeners in self.plain {
             let family = IpFamily::from_address(listeners.address.ip());
-            for (index, socket) in listeners.udp.into_iter().enumerate() {
+            for (index, socket) in listeners.udp.into_iter().chain(listeners.surplus_udp).enumerate() {
                 let counters = stats.register_query_counters(Transport::Udp, family);
-                let handler_context = handler_context.clone();
+                let is_surplus = index >= threads_per_address;
+                let handler_context =
+                    if is_surplus { surplus_context.clone() } else { handler_context.clone() };
                 let engine = config.udp.engine;
+                // An inherited socket may be in either mode.
+                socket
+                    .set_nonblocking(engine == UdpEngine::Hickory)
+                    .map_err(|error| StartError(format_bind_error(listeners.address, &error)))?;
                 let max_len = if config.keys.is_empty() { max_len } else { max_len.max(MAX_UDP_UPDATE_LEN) };
                 let worker = new_worker()?;
                 let socket = Arc::new(socket);
-                stats.register_udp_socket(&socket);
+                if index < listeners.distinct_udp {
+                    stats.register_udp_socket(&socket);
+                }
                 if index == 0 {
                     first_sockets.push((listeners.address, Arc::clone(&socket)));
                 }

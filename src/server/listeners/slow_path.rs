@@ -50,8 +50,8 @@ const UPDATE_BUSY: UpdateResponse = UpdateResponse {
 const MAX_MESSAGE_LEN: usize = 65_535;
 
 /// Answers the queries that the DNS threads deferred, such as those that need a new signature, one at a time
-/// until the queue closes. UPDATEs and `_why` queries (which explain a steering decision) need the disk, so
-/// they run as background jobs.
+/// until the queue has closed and all are answered. UPDATEs and `_why` queries (which explain a steering
+/// decision) need the disk, so they run as background jobs.
 pub(crate) async fn run_slow_path(
     mut queue: mpsc::Receiver<SlowPathJob>,
     snapshot_cell: Arc<SnapshotCell>,
@@ -76,14 +76,7 @@ pub(crate) async fn run_slow_path(
     let mut explain_queue = VecDeque::new();
     loop {
         tokio::select! {
-            Some(CompletedJob { deferred, snapshot, output }) = completed_rx.recv() => {
-                match output {
-                    SlowJobOutput::Explanation(explanation) => responder.worker.explanation = Some(explanation.into()),
-                    SlowJobOutput::Update(result) => responder.worker.update_response = Some(result),
-                }
-                responder.try_answer(&snapshot, deferred, clocks.now());
-                (responder.worker.explanation, responder.worker.update_response) = (None, None);
-            }
+            Some(job) = completed_rx.recv() => responder.answer_completed(job, clocks.now()),
             // A finished explanation releases its permit, even if it panicked and produced no result.
             Ok(permit) = Arc::clone(&explain_permits).acquire_owned(), if !explain_queue.is_empty() => {
                 let Some(deferred) = explain_queue.pop_front() else { continue };
@@ -91,7 +84,7 @@ pub(crate) async fn run_slow_path(
                 spawner.spawn_explain(deferred, snapshot, clocks.now(), permit);
             }
             deferred = queue.recv() => {
-                let Some(deferred) = deferred else { return };
+                let Some(deferred) = deferred else { break };
                 let deadline = Instant::now() + WARMUP_MAX * 2;
                 while snapshot_cell.load().is_warming_up && Instant::now() < deadline {
                     tokio::time::sleep(WARMUP_POLL_INTERVAL).await;
@@ -104,6 +97,16 @@ pub(crate) async fn run_slow_path(
                 }
             }
         }
+    }
+    // The server is stopping. No other process can answer the queries that this one has read.
+    for deferred in explain_queue {
+        let Ok(permit) = Arc::clone(&explain_permits).acquire_owned().await else { break };
+        let snapshot = arc_swap::Guard::into_inner(snapshot_cell.load());
+        spawner.spawn_explain(deferred, snapshot, clocks.now(), permit);
+    }
+    drop(spawner);
+    while let Some(job) = completed_rx.recv().await {
+        responder.answer_completed(job, clocks.now());
     }
 }
 
@@ -189,6 +192,18 @@ struct SlowPathResponder {
 }
 
 impl SlowPathResponder {
+    /// Responds to an UPDATE or a `_why` query (a request to explain steering) whose background job has
+    /// finished.
+    fn answer_completed(&mut self, job: CompletedJob, now: QueryTime) {
+        let CompletedJob { deferred, snapshot, output } = job;
+        match output {
+            SlowJobOutput::Explanation(explanation) => self.worker.explanation = Some(explanation.into()),
+            SlowJobOutput::Update(result) => self.worker.update_response = Some(result),
+        }
+        self.try_answer(&snapshot, deferred, now);
+        (self.worker.explanation, self.worker.update_response) = (None, None);
+    }
+
     /// Answers and counts a deferred query. Returns the query instead if a background job must first run its
     /// UPDATE or compute its `_why` steering explanation. A panic loses only this response.
     fn try_answer(

@@ -21,15 +21,15 @@ use steerdns_core::authority::answer::worker::{Transport, Worker};
 use steerdns_core::authority::content_steering::{PathwayMode, PathwaySettings};
 use steerdns_core::observability::status::SteeringDrainTiming;
 use steerdns_core::topology::cluster::IpFamily;
-use steerdns_net::handler::HandlerContext;
+use steerdns_net::handler::{HandlerContext, STOP_POLL_INTERVAL};
 use steerdns_net::http::HttpListenerConfig;
 use steerdns_net::socket_pool::SocketPool;
 use steerdns_net::stream::{ConnectionLimits, StreamProtocol};
 use steerdns_net::tls_cert::CertResolver;
 use steerdns_net::{quic, stream};
 
-/// How often the certificate files are reread.
-const CERT_REFRESH_INTERVAL: Duration = Duration::from_secs(1);
+/// How often the certificate files are reread, in multiples of [`STOP_POLL_INTERVAL`] (once a second).
+const CERT_REFRESH_ROUNDS: usize = 4;
 
 /// The bound sockets of the encrypted listeners, and their certificate.
 pub(crate) struct EncryptedListeners {
@@ -101,6 +101,9 @@ impl EncryptedListeners {
         taps: &mut QueryTapSet,
     ) -> Result<Vec<JoinHandle<()>>, StartError> {
         let EncryptedListeners { settings, identity, https, dot, doq, bind_errors } = self;
+        for message in bind_errors {
+            stats.listeners().record_closed(message, unix_now());
+        }
         let build_tls_config = |protocols: &[&[u8]]| {
             identity
                 .as_ref()
@@ -119,7 +122,6 @@ impl EncryptedListeners {
         };
         let mut listener_stats = EncryptedStats {
             https_addresses: https.iter().map(|(address, _)| *address).collect(),
-            listener_errors: (bind_errors, unix_now()),
             identity: identity.clone(),
             players: Arc::clone(&site.player_stats),
             steering: (!settings.listen.is_empty()).then_some(SteeringDrainTiming {
@@ -224,9 +226,15 @@ fn log_listen_addresses<S>(protocol: &str, bound: &[BoundSockets<S>]) {
 
 /// Periodically reloads the certificate files until `stop` is set. A repeated error is logged only once.
 async fn watch_certificate(identity: Arc<CertResolver>, stop: Arc<AtomicBool>) {
-    let (mut tick, mut last_error) = (interval(CERT_REFRESH_INTERVAL), String::new());
-    while !stop.load(Ordering::Relaxed) {
-        tick.tick().await;
+    let (mut tick, mut last_error) = (interval(STOP_POLL_INTERVAL), String::new());
+    loop {
+        // Queries queue up while the server stops, so this thread must not delay that.
+        for _ in 0..CERT_REFRESH_ROUNDS {
+            tick.tick().await;
+            if stop.load(Ordering::Relaxed) {
+                return;
+            }
+        }
         match identity.reload_if_changed() {
             Ok(false) => last_error.clear(),
             Ok(true) => {

@@ -2,7 +2,6 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use steerdns_core::base::metrics::{Exposition, MetricKind};
 use steerdns_core::observability::status;
@@ -15,8 +14,6 @@ use steerdns_net::{quic, stream};
 pub(crate) struct EncryptedStats {
     /// The addresses that serve HTTP.
     pub https_addresses: Vec<SocketAddr>,
-    /// One message for each listener address that is closed, and since when in Unix time.
-    pub listener_errors: (Vec<Arc<str>>, Duration),
     /// The certificate, or `None` if a proxy terminates TLS.
     pub identity: Option<Arc<CertResolver>>,
     /// The TLS connection counters of each thread.

@@ -96,7 +96,8 @@ impl ServerStats {
         text
     }
 
-    /// Writes the reload counts, whether the last reload was rejected, and when the configuration was loaded.
+    /// Writes the reload counts, whether the last reload was rejected or requires a restart, and when the
+    /// configuration was loaded.
     fn write_reload_metrics(&self, text: &mut Exposition) {
         let ReloadStats { counts, is_rejected: rejected, loaded_at: loaded } = &self.reloads;
         let help =
@@ -109,6 +110,10 @@ impl ServerStats {
                     previous configuration remains active.";
         let rejected = u64::from(rejected.load(Ordering::Relaxed));
         text.family("steerdns_reload_refused", MetricKind::Gauge, help).add_sample(&[], rejected);
+        let help =
+            "Whether a reload has changed settings that take effect only after a restart (1) or not (0).";
+        let is_pending = u64::from(!self.listeners.pending_restart().is_empty());
+        text.family("steerdns_restart_required", MetricKind::Gauge, help).add_sample(&[], is_pending);
         let help = "Time when the active configuration was loaded, in seconds since the Unix epoch.";
         let loaded = self.to_unix_time(*lock_ignore_poison(loaded)).as_secs_f64();
         text.family("steerdns_loaded_timestamp_seconds", MetricKind::Gauge, help).add_sample(&[], loaded);

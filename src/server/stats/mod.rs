@@ -2,6 +2,7 @@
 
 pub(crate) mod encrypted;
 pub(crate) mod evictions;
+pub(crate) mod listeners;
 mod metrics;
 pub(crate) mod readiness;
 pub(crate) mod status;
@@ -17,6 +18,7 @@ use std::time::{Duration, Instant};
 
 use self::encrypted::EncryptedStats;
 use self::evictions::EvictionStats;
+use self::listeners::ListenerStats;
 use self::readiness::ReadinessState;
 use self::udp::UdpStats;
 use self::updates::UpdateStats;
@@ -72,6 +74,8 @@ pub struct ServerStats {
     tcp_counters: Mutex<Vec<Arc<ConnectionCounters>>>,
     /// The encrypted listeners, if any.
     encrypted: OnceLock<EncryptedStats>,
+    /// Closed listeners, missing addresses, and settings that wait for a restart.
+    listeners: ListenerStats,
     /// The labels under which answers are counted.
     answer_labels: Mutex<CounterRegistry>,
     /// The active GeoIP databases and geofeeds.
@@ -151,6 +155,7 @@ impl ServerStats {
             udp: Arc::default(),
             tcp_counters: Mutex::default(),
             encrypted: OnceLock::new(),
+            listeners: ListenerStats::default(),
             answer_labels: Mutex::default(),
             geo_sources: Mutex::default(),
             database_ages: Mutex::default(),
@@ -464,10 +469,9 @@ impl ServerStats {
         SegmentMismatches::new(snapshot, &windows)
     }
 
-    /// Returns an error message for each TLS, HTTPS or QUIC listen address that could not be opened, and the
-    /// Unix time since which they are closed. Returns `None` if no such listeners were started.
-    pub(crate) fn listener_errors(&self) -> Option<&(Vec<Arc<str>>, Duration)> {
-        Some(&self.encrypted.get()?.listener_errors)
+    /// Returns the record of closed listeners, missing addresses and settings that wait for a restart.
+    pub(crate) fn listeners(&self) -> &ListenerStats {
+        &self.listeners
     }
 
     /// Returns the addresses of the HTTPS listener.

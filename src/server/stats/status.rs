@@ -84,6 +84,7 @@ impl ServerStats {
             clusters: self.cluster_statuses(snapshot, now),
             capacity_short: snapshot.rank_adjustments.shortage,
             overrides: self.override_statuses(snapshot, now),
+            restart_required: self.listeners.pending_restart(),
             unwritten: file_fault_statuses(&self.write_errors().faults()),
             unusable: file_fault_statuses(&lock_ignore_poison(&self.unusable_files)),
             fleet: serde_json::Value::Null,

@@ -103,8 +103,12 @@ pub enum AlertKind {
     FleetCertificate,
     /// The certificate of the encrypted listeners expires within days, or cannot be used.
     ListenerCertificate,
-    /// An address of the encrypted listeners could not be opened.
+    /// A listen address could not be opened.
     ListenerClosed,
+    /// The server listens on an address that the machine does not have.
+    AddressMissing,
+    /// A reload has changed settings that take effect only after a restart.
+    RestartRequired,
     /// The slow path is overloaded: some queries that need a new signature or an explanation get no answer.
     QuestionsRefused,
     /// This machine's clock differs greatly from those of most nodes, or is behind the newest file in the
@@ -141,7 +145,7 @@ pub enum AlertKind {
 
 impl AlertKind {
     /// All kinds except [`AlertKind::Test`].
-    pub const ALL: [AlertKind; 47] = [
+    pub const ALL: [AlertKind; 49] = [
         AlertKind::AllDown,
         AlertKind::NamesDown,
         AlertKind::VantageInDoubt,
@@ -175,6 +179,8 @@ impl AlertKind {
         AlertKind::FleetCertificate,
         AlertKind::ListenerCertificate,
         AlertKind::ListenerClosed,
+        AlertKind::AddressMissing,
+        AlertKind::RestartRequired,
         AlertKind::QuestionsRefused,
         AlertKind::ClockOff,
         AlertKind::ClusterFlapping,
@@ -227,6 +233,8 @@ impl AlertKind {
             AlertKind::FleetCertificate => "FleetCertificate",
             AlertKind::ListenerCertificate => "ListenerCertificate",
             AlertKind::ListenerClosed => "ListenerClosed",
+            AlertKind::AddressMissing => "AddressMissing",
+            AlertKind::RestartRequired => "RestartRequired",
             AlertKind::QuestionsRefused => "QuestionsRefused",
             AlertKind::ClockOff => "ClockOff",
             AlertKind::ClusterFlapping => "ClusterFlapping",
@@ -278,6 +286,8 @@ impl AlertKind {
             | AlertKind::FleetCertificate
             | AlertKind::ListenerCertificate
             | AlertKind::ListenerClosed
+            | AlertKind::AddressMissing
+            | AlertKind::RestartRequired
             | AlertKind::QuestionsRefused
             | AlertKind::ClockOff
             | AlertKind::ClusterFlapping
@@ -330,6 +340,8 @@ impl AlertKind {
                 | AlertKind::FleetCertificate
                 | AlertKind::ListenerCertificate
                 | AlertKind::ListenerClosed
+                | AlertKind::AddressMissing
+                | AlertKind::RestartRequired
                 | AlertKind::QuestionsRefused
                 | AlertKind::ClockOff
                 | AlertKind::ReloadHeld

@@ -1,5 +1,5 @@
-//! Alerts about files and ports: unwritable or lost state files, unusable third-party files, and problems
-//! with the encrypted listeners.
+//! Alerts about files: unwritable or lost state files, unusable third-party files, and the certificate of the
+//! encrypted listeners.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -72,14 +72,6 @@ pub fn listener_certificate_condition(
         days => format!("the `[https]` certificate expires in {days} days"),
     };
     Some(AlertCondition::server_wide(AlertKind::ListenerCertificate, summary, now.saturating_sub(overdue)))
-}
-
-/// Returns a condition if any encrypted listener could not be opened at startup. `errors` has one sentence
-/// per failed address.
-pub fn closed_listener_condition(errors: &[Arc<str>], since: Duration) -> Option<AlertCondition> {
-    let summary =
-        || sanitize_line(&format!("one or more `[https]` listeners failed to start: {}", errors.join("; ")));
-    (!errors.is_empty()).then(|| AlertCondition::server_wide(AlertKind::ListenerClosed, summary(), since))
 }
 
 /// Returns an alert condition for each unusable GeoIP database, geofeed or RTT table. Its last good contents

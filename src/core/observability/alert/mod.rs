@@ -23,6 +23,7 @@ pub mod flapping;
 pub mod git_sync;
 pub(crate) mod isolation;
 pub mod large_removal;
+pub mod listeners;
 pub mod manager;
 pub mod masked;
 pub mod message;

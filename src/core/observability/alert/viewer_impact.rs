@@ -358,6 +358,8 @@ impl<'s> ViewerImpactAnalyzer<'s> {
             | AlertKind::OverrideExpired
             | AlertKind::ReloadRefused
             | AlertKind::ReloadHeld
+            | AlertKind::RestartRequired
+            | AlertKind::AddressMissing
             | AlertKind::CommitRefused
             | AlertKind::CommitPinned
             | AlertKind::RepositoryUnreached
