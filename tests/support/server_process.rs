@@ -71,8 +71,12 @@ impl ServerProcess {
     /// Starts the server through a wrapper command that execs it, such as `setpriv` with its options.
     pub fn start_with_wrapper(wrapper: &[&str], config: &Path, env_vars: &[(&str, &str)]) -> ServerProcess {
         let argv = [wrapper, &[env!("CARGO_BIN_EXE_steerdns")]].concat();
-        let mut child = Command::new(argv[0])
-            .args(&argv[1..])
+        ServerProcess::start_command(Command::new(argv[0]).args(&argv[1..]), config, env_vars)
+    }
+
+    /// Starts the server by appending `serve` and its options to `command`.
+    pub fn start_command(command: &mut Command, config: &Path, env_vars: &[(&str, &str)]) -> ServerProcess {
+        let mut child = command
             .args(["serve", "--config"])
             .arg(config)
             .env_remove("RUST_LOG")

@@ -297,6 +297,8 @@ fn the_configured_log_level_is_applied() {
     fixture
         .write_file("steerdns.toml", &format!("log = \"debug\"\n{}", crate::support::fixture::SERVER_TOML));
     assert_eq!(fixture.start_warm_server().stop().code(), Some(0));
+    // Only a first start fails for lack of an address.
+    let fixture = ServerFixture::new();
     fixture.write_file(
         "steerdns.toml",
         &format!("log = \"error\"\n{}", crate::support::fixture::SERVER_TOML)
@@ -306,7 +308,8 @@ fn the_configured_log_level_is_applied() {
     let message = String::from_utf8(output.stderr).unwrap();
     assert_eq!(
         message,
-        "steerdns: cannot bind `192.0.2.1:53`: the address is not assigned to this machine\n"
+        "steerdns: cannot bind `192.0.2.1:53`: the address is not assigned to this machine; for a floating \
+         address, also add one of the machine's own addresses to `listen`\n"
     );
 }
 
