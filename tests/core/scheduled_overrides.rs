@@ -82,7 +82,7 @@ impl OverrideFixture {
         let mut events = Vec::new();
         self.overrides.advance_time(self.start + minutes(now), &mut events);
         self.record_events(now, events);
-        let node = Node { key: "sin-1".into(), addresses: Vec::new(), weight: 1, static_override: None };
+        let node = Node::new("sin-1", Vec::new());
         let sin = Cluster::new("sin", GeoPoint::new(1.35, 103.82).unwrap(), vec![node]);
         self.overrides.effective_override(&sin, &sin.nodes[0]).map(|effective| effective.kind)
     }

@@ -7,7 +7,7 @@ use crate::diagnostic::{Diagnostic, SourceSpan};
 use crate::document::{ConfigValue, SpannedValue};
 use crate::text::wording::format_value;
 use steerdns_core::dns::wire::name::Name;
-use steerdns_core::topology::cluster::{Node, NodeAddress, OverrideKind, StaticOverride};
+use steerdns_core::topology::cluster::{Node, NodeAddress, NodeOrigin, OverrideKind, StaticOverride};
 
 /// A parsed node with its source spans.
 #[derive(Clone, Debug)]
@@ -52,7 +52,7 @@ pub(super) fn parse_node(
     Some((
         key.clone(),
         RawNode {
-            node: Node { key: key.value, addresses, weight, static_override },
+            node: Node { key: key.value, addresses, weight, static_override, origin: NodeOrigin::Configured },
             address_spans,
             probe_span,
             probe_checks,

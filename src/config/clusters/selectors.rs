@@ -178,8 +178,7 @@ mod tests {
 
     fn inventory() -> Inventory {
         let location = GeoPoint::new(1.35, 103.82).unwrap();
-        let node =
-            |key: &&str| Node { key: (*key).into(), addresses: Vec::new(), weight: 1, static_override: None };
+        let node = |key: &&str| Node::new(key, Vec::new());
         let cluster = |key: &str, nodes: &[&str]| Cluster {
             region: (key != "fra").then(|| "asia".into()),
             ..Cluster::new(key, location, nodes.iter().map(node).collect())

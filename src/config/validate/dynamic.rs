@@ -266,7 +266,7 @@ fn placeholder_node(dynamic: &DynamicZoneConfig) -> Node {
     let all: Vec<IpAddr> = networks.chain(dynamic.load_balancers.iter().map(placeholder_address)).collect();
     let first_in_family = |family| all.iter().copied().find(|ip| IpFamily::from_address(*ip) == family);
     let addresses = IpFamily::ALL.into_iter().filter_map(first_in_family).map(NodeAddress::new).collect();
-    Node { key: PLACEHOLDER_NODE_KEY.into(), addresses, weight: 1, static_override: None }
+    Node::new(PLACEHOLDER_NODE_KEY, addresses)
 }
 
 /// Returns whether a service's health check sends different probes for different DNS names. It does if the
@@ -295,7 +295,7 @@ fn add_writer_cluster(
 ) -> Option<ClusterId> {
     let base = inventory.cluster(id);
     let (nodes, writer) = (vec![placeholder.clone()], Some(Arc::clone(&base.key)));
-    let cluster = Cluster { nodes, writer, capacity, ..base.clone() };
+    let cluster = Cluster { nodes, writer, capacity, discovery: None, ..base.clone() };
     if base.nodes.is_empty() {
         inventory.clusters[usize::from(id.0)] = cluster;
         return Some(id);

@@ -368,12 +368,14 @@ fn build_inventory(
             target: raw.target.clone(),
             region: raw.region.clone(),
             capacity: raw.capacity.or_else(|| raw.target.as_ref().and(total_capacity)),
+            capacity_per_node: None,
             check: raw.check.as_ref().and_then(|check| key_index.resolve_check(check, diagnostics)),
             min_nodes: raw.min_nodes.value,
             slow_start: raw.slow_start,
             failback: raw.failback,
             static_override: raw.static_override.clone(),
             nodes: raw.nodes.iter().map(|node| node.node.clone()).collect(),
+            discovery: None,
             writer: None,
         });
     }

@@ -248,7 +248,7 @@ mod tests {
     use crate::topology::geo::location::GeoPoint;
 
     fn make_node(key: &str) -> Node {
-        Node { key: key.into(), addresses: Vec::new(), weight: 1, static_override: None }
+        Node::new(key, Vec::new())
     }
 
     fn sin_cluster() -> Cluster {

@@ -232,16 +232,14 @@ mod tests {
     }
 
     fn two_node_inventory() -> Inventory {
-        let node =
-            |key: &str, addresses| Node { key: key.into(), addresses, weight: 1, static_override: None };
         let probed_elsewhere = NodeAddress {
             probe_ip: "10.0.0.12".parse().unwrap(),
             probe_port: Some(9),
             ..make_address("192.0.2.12")
         };
         let nodes = vec![
-            node("sin-1", vec![make_address("192.0.2.11"), make_address("2001:db8::11")]),
-            node("sin-2", vec![probed_elsewhere, make_address("2001:db8::12")]),
+            Node::new("sin-1", vec![make_address("192.0.2.11"), make_address("2001:db8::11")]),
+            Node::new("sin-2", vec![probed_elsewhere, make_address("2001:db8::12")]),
         ];
         let location = GeoPoint::new(1.35, 103.82).unwrap();
         let sin = Cluster::new("sin", location, nodes);

@@ -251,7 +251,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::topology::cluster::{Node, NodeAddress};
+    use crate::topology::cluster::{Node, NodeAddress, NodeOrigin};
     use crate::topology::geo::location::GeoPoint;
 
     /// Builds a cluster from each node's weight and number of IPv4 addresses.
@@ -264,6 +264,7 @@ mod tests {
                 .collect(),
             weight,
             static_override: None,
+            origin: NodeOrigin::Configured,
         });
         let nodes = nodes.collect();
         Cluster::new("sin", GeoPoint::new(0.0, 0.0).unwrap(), nodes)

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use crate::dns::wire::digest::stable_digest;
 use crate::dns::wire::name::Name;
+use crate::topology::discovery::NodeDiscovery;
 use crate::topology::geo::location::GeoPoint;
 
 /// Maximum number of clusters in an inventory. Keeps IDs small.
@@ -96,6 +97,8 @@ pub struct Cluster {
     pub region: Option<Arc<str>>,
     /// The load the cluster can handle, in any unit that is the same for all clusters. At least 1.
     pub capacity: Option<u64>,
+    /// The load that each node can handle, if the cluster's capacity depends on its number of nodes.
+    pub capacity_per_node: Option<u64>,
     /// The health check for services that do not set their own.
     pub check: Option<CheckId>,
     /// Number of nodes, per family, that must be up for the cluster to be up. The minimum and default is 1.
@@ -107,8 +110,10 @@ pub struct Cluster {
     pub failback: FailbackMode,
     /// An override from the configuration. Applies to every node that has no override of its own.
     pub static_override: Option<StaticOverride>,
-    /// The cluster's nodes, in file order.
+    /// The cluster's nodes: the configured ones in file order, followed by those from its inventory.
     pub nodes: Vec<Node>,
+    /// The `inventory` key: where further nodes are listed while the server runs.
+    pub discovery: Option<Arc<NodeDiscovery>>,
     /// Set if the nodes are addresses that a cluster registered in a dynamic zone: that cluster's key in
     /// clusters.toml. Differs from `key` if that cluster also has static nodes.
     pub writer: Option<Arc<str>>,
@@ -148,6 +153,36 @@ pub struct Node {
     pub weight: u32,
     /// An override from the configuration.
     pub static_override: Option<StaticOverride>,
+    /// Whether the node comes from an inventory, and whether that still lists it.
+    pub origin: NodeOrigin,
+}
+
+/// Where a node comes from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NodeOrigin {
+    /// The configuration, or a dynamic update.
+    Configured,
+    /// Stands in for an inventory's nodes in commands that have no list. A server never has such a node.
+    Placeholder,
+    /// The cluster's inventory, which currently lists the node.
+    Listed,
+    /// An earlier list of the inventory. The node left together with most others, so it stays in rotation
+    /// until its health checks fail.
+    Retained,
+    /// An earlier list of the inventory. The node is drained, and will be removed.
+    Draining,
+}
+
+impl NodeOrigin {
+    /// Returns whether the node is a real machine that an external inventory lists or listed earlier.
+    pub fn is_discovered(self) -> bool {
+        matches!(self, NodeOrigin::Listed | NodeOrigin::Retained | NodeOrigin::Draining)
+    }
+
+    /// Returns whether the node's inventory no longer lists it, so that it is expected to go down.
+    pub fn is_departing(self) -> bool {
+        matches!(self, NodeOrigin::Retained | NodeOrigin::Draining)
+    }
 }
 
 /// One address of a node, and where to probe it.
@@ -271,11 +306,16 @@ impl OverrideMasks {
 }
 
 impl Node {
+    /// Creates a configured node with the default weight and no override.
+    pub fn new(key: &str, addresses: Vec<NodeAddress>) -> Node {
+        Node { key: key.into(), addresses, weight: 1, static_override: None, origin: NodeOrigin::Configured }
+    }
+
     /// Creates the single node of an external target: a cluster that clients reach through a CNAME to the
     /// hostname `target`. The node gets a placeholder IP address.
     pub fn from_external_target(target: &Name) -> Node {
         let addresses = vec![NodeAddress::new(placeholder_address(target))];
-        Node { key: EXTERNAL_NODE_KEY.into(), addresses, weight: 1, static_override: None }
+        Node::new(EXTERNAL_NODE_KEY, addresses)
     }
 }
 
@@ -325,14 +365,21 @@ impl Cluster {
             target,
             region,
             capacity,
+            capacity_per_node: None,
             check,
             min_nodes: 1,
             slow_start,
             failback,
             static_override,
             nodes,
+            discovery: None,
             writer: None,
         }
+    }
+
+    /// Iterates over the cluster's nodes that do not come from an external inventory.
+    pub fn configured_nodes(&self) -> impl Iterator<Item = &Node> {
+        self.nodes.iter().filter(|node| node.origin == NodeOrigin::Configured)
     }
 
     /// Returns whether any node has an address of `family`.

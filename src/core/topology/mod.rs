@@ -1,4 +1,7 @@
-//! Network topology: IP geolocation and the cluster inventory.
+//! Network topology: IP geolocation, clusters, and the nodes that external inventories list for them.
 
 pub mod cluster;
+pub mod discovery;
 pub mod geo;
+pub mod membership;
+pub mod node_list;

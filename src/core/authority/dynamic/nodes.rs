@@ -81,7 +81,7 @@ impl NodeEndpoint {
         }
         let address =
             NodeAddress { target: self.target.clone(), host: self.host.clone(), ..NodeAddress::new(self.ip) };
-        Node { key: key.into(), addresses: vec![address], weight: 1, static_override: None }
+        Node::new(&key, vec![address])
     }
 }
 

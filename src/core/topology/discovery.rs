@@ -1,0 +1,95 @@
+//! Node discovery settings: a cluster's `inventory` key, which says where its nodes are listed and which lists
+//! are acceptable.
+
+use std::fmt;
+use std::net::IpAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::dns::wire::name::Name;
+use crate::topology::geo::location::Prefix;
+
+/// The settings of a cluster whose nodes come from an external inventory.
+#[derive(Clone, Debug, PartialEq)]
+pub struct NodeDiscovery {
+    /// Where the list of nodes comes from.
+    pub source: DiscoverySource,
+    /// The networks that listed addresses must be in. Never empty.
+    pub networks: Vec<Prefix>,
+    /// The maximum number of nodes in a list.
+    pub nodes_max: usize,
+    /// The time between two fetches of the list.
+    pub interval: Duration,
+    /// How long a node that left the list is drained before it is removed.
+    pub drain_time: Duration,
+    /// Whether health checks connect to the port in the list instead of their own.
+    pub probes_listed_port: bool,
+}
+
+/// Where a list of nodes comes from.
+#[derive(Clone, Debug, PartialEq)]
+pub enum DiscoverySource {
+    /// An HTTP endpoint in the format of Prometheus's `http_sd`.
+    Url(DiscoveryEndpoint),
+    /// A file in the format of Prometheus's `file_sd`.
+    File(PathBuf),
+    /// The A and AAAA records of a name.
+    DnsAddresses(Name),
+    /// The SRV records of a name, and the addresses of their targets.
+    DnsSrv(Name),
+}
+
+/// An HTTP endpoint that lists nodes.
+#[derive(Clone, PartialEq)]
+pub struct DiscoveryEndpoint {
+    /// The `http` or `https` URL. It has no user information, but its query may contain a secret.
+    pub url: String,
+    /// The request headers, including `Authorization` if there is a token. Their values may be secret.
+    pub headers: Vec<(String, String)>,
+    /// The trusted root certificates in PEM format, or `None` for the default ones.
+    pub roots: Option<Arc<[u8]>>,
+}
+
+impl NodeDiscovery {
+    /// Returns whether an inventory may list `address`: it is in the configured `networks` and is a valid host
+    /// address.
+    pub fn is_address_allowed(&self, address: IpAddr) -> bool {
+        let is_unassignable = match address {
+            IpAddr::V4(v4) => v4.octets()[0] == 0 || v4.is_broadcast(),
+            IpAddr::V6(v6) => v6.is_unspecified() || v6.to_ipv4_mapped().is_some(),
+        };
+        !is_unassignable
+            && !address.is_multicast()
+            && self.networks.iter().any(|network| network.contains(address))
+    }
+}
+
+impl DiscoverySource {
+    /// Returns the configuration key that selects this source of nodes: `url`, `file` or `dns`.
+    pub fn keyword(&self) -> &'static str {
+        match self {
+            DiscoverySource::Url(_) => "url",
+            DiscoverySource::File(_) => "file",
+            DiscoverySource::DnsAddresses(_) | DiscoverySource::DnsSrv(_) => "dns",
+        }
+    }
+}
+
+impl fmt::Display for DiscoverySource {
+    /// Writes the URL without its query, which may contain a secret, or the path or the DNS name.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            DiscoverySource::Url(endpoint) => write!(f, "{endpoint:?}"),
+            DiscoverySource::File(path) => write!(f, "{}", path.display()),
+            DiscoverySource::DnsAddresses(name) | DiscoverySource::DnsSrv(name) => write!(f, "{name}"),
+        }
+    }
+}
+
+impl fmt::Debug for DiscoveryEndpoint {
+    /// Writes only the URL without its query, because the query and the headers may contain secrets.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.url.split(['?', '#']).next().unwrap_or_default())
+    }
+}

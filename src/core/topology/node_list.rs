@@ -1,0 +1,221 @@
+//! Validates the addresses that an inventory lists for a cluster, and groups them into nodes.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::net::IpAddr;
+
+use serde::{Deserialize, Serialize};
+
+use crate::topology::cluster::{Cluster, FAMILY_ADDRESSES_MAX, IpFamily, WEIGHT_MAX};
+
+/// The label that names a node. Addresses with the same name form one node.
+pub const NAME_LABEL: &str = "steerdns_node";
+/// The label that sets a node's weight.
+pub const WEIGHT_LABEL: &str = "steerdns_weight";
+/// The maximum length of a node's name, which is a DNS label.
+const NAME_LEN_MAX: usize = 63;
+
+/// One address as an inventory lists it, before validation.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct InventoryEntry {
+    /// The address.
+    pub ip: IpAddr,
+    /// The port, if the inventory has one.
+    pub port: Option<u16>,
+    /// The value of [`NAME_LABEL`].
+    pub name: Option<String>,
+    /// The value of [`WEIGHT_LABEL`].
+    pub weight: Option<String>,
+}
+
+/// A node that an inventory lists, or listed earlier.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ListedNode {
+    /// The node's key, which is unique in its cluster.
+    pub key: String,
+    /// The node's addresses, each with the port that was listed for it.
+    pub addresses: BTreeMap<IpAddr, Option<u16>>,
+    /// The node's weight.
+    pub weight: u32,
+}
+
+/// A valid list of a cluster's nodes. It does not depend on the order in which they were listed.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct NodeList {
+    nodes: Vec<ListedNode>,
+    rejected: Vec<IpAddr>,
+}
+
+/// Why a list of nodes is rejected as a whole.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum NodeListError {
+    /// The cluster does not set `inventory`.
+    NoInventory,
+    /// The list has more nodes than `max` allows.
+    TooManyNodes {
+        /// The number of listed nodes.
+        count: usize,
+        /// The value of `max`.
+        max: usize,
+    },
+    /// The listed and the configured nodes together have more addresses in this family than a cluster can.
+    TooManyAddresses(IpFamily),
+    /// The list is not empty, but all of its addresses are outside `networks`. Contains the first one.
+    OutsideNetworks(IpAddr),
+    /// The name of this address's node is not a DNS label.
+    InvalidName(IpAddr),
+    /// The weight of this address's node is not an integer in the valid range.
+    InvalidWeight(IpAddr),
+    /// The node with this key is listed with different weights.
+    ConflictingWeights(String),
+    /// This address is listed under different names.
+    ConflictingNames(IpAddr),
+    /// A listed node has this key, but so does a configured node with other addresses.
+    NameInUse(String),
+}
+
+impl InventoryEntry {
+    /// Creates an inventory's entry for the address `ip`, without labels.
+    pub fn new(ip: IpAddr, port: Option<u16>) -> InventoryEntry {
+        InventoryEntry { ip, port, name: None, weight: None }
+    }
+
+    /// Returns the key of this address's node: its name label in lowercase, or else a key that is derived from
+    /// the address. An empty label counts as absent, as in Prometheus.
+    fn node_key(&self) -> Result<String, NodeListError> {
+        let Some(name) = self.name.as_deref().filter(|name| !name.is_empty()) else {
+            return Ok(key_for_address(self.ip.to_canonical()));
+        };
+        let is_label = name.len() <= NAME_LEN_MAX
+            && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
+            && !name.starts_with('-')
+            && !name.ends_with('-');
+        if is_label { Ok(name.to_ascii_lowercase()) } else { Err(NodeListError::InvalidName(self.ip)) }
+    }
+
+    /// Returns the weight of this address's node: the value of its weight label, or 1 if it has none.
+    fn node_weight(&self) -> Result<u32, NodeListError> {
+        let Some(text) = self.weight.as_deref().filter(|text| !text.is_empty()) else { return Ok(1) };
+        let weight = text.parse::<u32>().ok().filter(|weight| (1..=WEIGHT_MAX).contains(weight));
+        weight.ok_or(NodeListError::InvalidWeight(self.ip))
+    }
+}
+
+impl NodeList {
+    /// Validates the `entries` that an inventory lists for `cluster`, and groups them into nodes.
+    ///
+    /// Skips addresses outside the inventory's `networks` (see [`NodeList::rejected_addresses`]), and those
+    /// that a configured node of the cluster already has. An address with several ports keeps the lowest.
+    pub fn from_entries(cluster: &Cluster, entries: &[InventoryEntry]) -> Result<NodeList, NodeListError> {
+        let discovery = cluster.discovery.as_deref().ok_or(NodeListError::NoInventory)?;
+        let configured: BTreeSet<IpAddr> =
+            cluster.configured_nodes().flat_map(|node| &node.addresses).map(|address| address.ip).collect();
+        let mut nodes: BTreeMap<String, ListedNode> = BTreeMap::new();
+        let mut keys: BTreeMap<IpAddr, String> = BTreeMap::new();
+        let (mut rejected, mut has_accepted) = (BTreeSet::new(), false);
+        for entry in entries {
+            let ip = entry.ip.to_canonical();
+            if configured.contains(&ip) {
+                has_accepted = true;
+                continue;
+            }
+            if !discovery.is_address_allowed(ip) {
+                rejected.insert(ip);
+                continue;
+            }
+            has_accepted = true;
+            let (key, weight) = (entry.node_key()?, entry.node_weight()?);
+            if keys.insert(ip, key.clone()).is_some_and(|other| other != key) {
+                return Err(NodeListError::ConflictingNames(ip));
+            }
+            if cluster.configured_nodes().any(|node| node.key.eq_ignore_ascii_case(&key)) {
+                return Err(NodeListError::NameInUse(key));
+            }
+            let empty = ListedNode { key: key.clone(), addresses: BTreeMap::new(), weight };
+            let node = nodes.entry(key).or_insert(empty);
+            if node.weight != weight {
+                return Err(NodeListError::ConflictingWeights(node.key.clone()));
+            }
+            let port = node.addresses.entry(ip).or_default();
+            *port = [*port, entry.port].into_iter().flatten().filter(|port| *port != 0).min();
+        }
+        if let Some(first) = rejected.first().filter(|_| !has_accepted) {
+            return Err(NodeListError::OutsideNetworks(*first));
+        }
+        if nodes.len() > discovery.nodes_max {
+            return Err(NodeListError::TooManyNodes { count: nodes.len(), max: discovery.nodes_max });
+        }
+        for family in IpFamily::ALL {
+            let addresses = keys.keys().chain(&configured);
+            if addresses.filter(|ip| IpFamily::from_address(**ip) == family).count() > FAMILY_ADDRESSES_MAX {
+                return Err(NodeListError::TooManyAddresses(family));
+            }
+        }
+        Ok(NodeList { nodes: nodes.into_values().collect(), rejected: rejected.into_iter().collect() })
+    }
+
+    /// Returns the nodes that the inventory lists, sorted by key.
+    pub fn nodes(&self) -> &[ListedNode] {
+        &self.nodes
+    }
+
+    /// Returns the listed addresses that were skipped because they are outside the inventory's `networks` or
+    /// are not host addresses, in ascending order.
+    pub fn rejected_addresses(&self) -> &[IpAddr] {
+        &self.rejected
+    }
+}
+
+/// Derives a node's key from its address, such as `192-0-2-11` or `2001-db8-0-0-0-0-0-11`. IPv6 addresses
+/// are not compressed, because a DNS label cannot start or end with a hyphen.
+pub(super) fn key_for_address(ip: IpAddr) -> String {
+    match ip {
+        IpAddr::V4(v4) => v4.to_string().replace('.', "-"),
+        IpAddr::V6(v6) => v6.segments().map(|segment| format!("{segment:x}")).join("-"),
+    }
+}
+
+impl fmt::Display for NodeListError {
+    /// Writes why the list of nodes is rejected. Invalid labels are not repeated, because they may be long or
+    /// contain control characters.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            NodeListError::NoInventory => f.write_str("the cluster has no `inventory`"),
+            NodeListError::TooManyNodes { count, max } => {
+                write!(f, "the list has {count} nodes, but `max` is {max}")
+            }
+            NodeListError::TooManyAddresses(family) => {
+                write!(
+                    f,
+                    "the cluster would have more than {FAMILY_ADDRESSES_MAX} {} addresses",
+                    family.name()
+                )
+            }
+            NodeListError::OutsideNetworks(ip) => {
+                write!(f, "all listed addresses, such as {ip}, are outside `networks`")
+            }
+            NodeListError::InvalidName(ip) => write!(
+                f,
+                "invalid `{NAME_LABEL}` label for {ip}: expected a DNS label of up to {NAME_LEN_MAX} letters, \
+                 digits and hyphens"
+            ),
+            NodeListError::InvalidWeight(ip) => {
+                write!(
+                    f,
+                    "invalid `{WEIGHT_LABEL}` label for {ip}: expected an integer from 1 to {WEIGHT_MAX}"
+                )
+            }
+            NodeListError::ConflictingWeights(key) => {
+                write!(f, "node `{key}` is listed with different `{WEIGHT_LABEL}` labels")
+            }
+            NodeListError::ConflictingNames(ip) => {
+                write!(f, "{ip} is listed with different `{NAME_LABEL}` labels")
+            }
+            NodeListError::NameInUse(key) => {
+                write!(f, "node `{key}` is already defined in clusters.toml with other addresses")
+            }
+        }
+    }
+}
+
+impl std::error::Error for NodeListError {}
