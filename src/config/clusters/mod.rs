@@ -2,6 +2,7 @@
 
 pub(crate) mod balance;
 pub(crate) mod checks;
+pub(crate) mod discovery;
 pub mod location;
 pub(crate) mod nodes;
 pub(crate) mod policies;
@@ -13,6 +14,7 @@ use std::time::Duration;
 
 use self::balance::{BalanceSection, parse_balance};
 use self::checks::{RawCheck, parse_check};
+use self::discovery::{RawDiscovery, parse_discovery, validate_nodes_max};
 use self::location::{format_city, parse_location};
 use self::nodes::{RawNode, parse_node, parse_override, parse_target_host};
 use self::policies::{RawPolicy, parse_policy};
@@ -81,8 +83,10 @@ pub struct RawCluster {
     pub static_override: Option<StaticOverride>,
     /// The nodes, in file order.
     pub nodes: Vec<RawNode>,
-    /// Set if the cluster has neither nodes nor a `target`: the errors to report unless the cluster updates a
-    /// dynamic zone.
+    /// The `inventory` table, which says where further nodes are listed.
+    pub discovery: Option<RawDiscovery>,
+    /// Set if the cluster has no nodes, `inventory` or `target`: the errors to report unless the cluster
+    /// updates a dynamic zone.
     pub missing_node_errors: Option<Vec<Diagnostic>>,
     /// Whether the nodes parsed without errors. If not, nodes or addresses may be missing, and that is not
     /// reported again.
@@ -184,6 +188,14 @@ fn parse_cluster_table(
     let node_span = table.peek("node").map(|value| value.key_span);
     let mut nodes = table.take_named_entries("node", diagnostics, parse_node);
     let name = target.as_ref().and_then(|target| parse_target_host(target, diagnostics));
+    let inventory = table.take("inventory");
+    let discovery = inventory.as_ref().and_then(|value| parse_discovery(value, diagnostics));
+    if let (Some(target), Some(inventory)) = (&target, &inventory) {
+        let message = "a cluster cannot have both an `inventory` and a `target`";
+        let diagnostic = Diagnostic::error(inventory.key_span.clone(), message)
+            .with_related(target.key_span.clone(), "`target` is set here");
+        diagnostics.push(diagnostic.with_hint("define two clusters, and list both in the policy"));
+    }
     let mut missing_node_errors = None;
     match (&target, node_span) {
         (Some(target), Some(node_span)) => {
@@ -198,7 +210,9 @@ fn parse_cluster_table(
                 RawNode { node, address_spans: vec![span], probe_span: None, probe_checks: Vec::new() },
             )
         })),
-        (None, _) if nodes.is_empty() => table.report_missing("node", missing_node_errors.insert(Vec::new())),
+        (None, _) if nodes.is_empty() && inventory.is_none() => {
+            table.report_missing("node", missing_node_errors.insert(Vec::new()))
+        }
         _ => {}
     }
     let (has_valid_nodes, has_node_diagnostics) =
@@ -207,7 +221,9 @@ fn parse_cluster_table(
     table.finish(diagnostics);
     reject_case_collisions(nodes.iter().map(|(key, _)| key), "node", diagnostics);
     let nodes: Vec<RawNode> = nodes.into_iter().map(|(_, node)| node).collect();
-    if has_valid_nodes {
+    if let Some(discovery) = &discovery {
+        validate_nodes_max(discovery, &nodes, &min_nodes, diagnostics);
+    } else if has_valid_nodes {
         let start_index = diagnostics.len();
         validate_min_nodes(&min_nodes, &key.value, &nodes, diagnostics);
         if has_node_diagnostics {
@@ -238,6 +254,7 @@ fn parse_cluster_table(
         failback,
         static_override,
         nodes,
+        discovery,
         missing_node_errors,
         has_valid_nodes,
         has_node_diagnostics,

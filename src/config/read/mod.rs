@@ -167,6 +167,8 @@ impl ConfigReader<'_> {
         };
         server.check_secrets =
             clusters.checks.iter().flat_map(|check| check.secrets.paths()).cloned().collect();
+        let inventories = clusters.clusters.iter().filter_map(|cluster| cluster.discovery.as_ref());
+        server.check_secrets.extend(inventories.filter_map(|inventory| inventory.token_file.clone()));
         let zones = self.read_zones(&directory, &names);
         let includes = self.read_referenced_files(&server, &clusters, &zones);
         Some(ParsedConfig { server, clusters, zones, includes })
@@ -307,6 +309,8 @@ impl ConfigReader<'_> {
             self.diagnostics.extend(lint_missing_final_newline(&source));
         }
         let roots = file.checks.iter().filter_map(|check| check.roots.as_ref());
+        let roots = roots
+            .chain(file.clusters.iter().filter_map(|cluster| cluster.discovery.as_ref()?.roots.as_ref()));
         let identities = file.checks.iter().filter_map(|check| check.secrets.client_identity.as_ref());
         for path in dedup_paths(roots.chain(identities.map(|files| &files.certificate))) {
             match (self.fs.read_file)(&path.value) {

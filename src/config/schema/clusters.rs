@@ -1,6 +1,7 @@
 //! The schema of clusters.toml.
 
 use super::checks;
+use super::inventory::INVENTORY;
 use super::key::ValueType::{AnyOf, Boolean, Duration, Enum, Integer, Map, NonEmptyList, Number, Text};
 use super::key::{TableSchema, ValueType, optional_key, required_key, required_key_unless};
 use super::policies::POLICY;
@@ -118,8 +119,15 @@ static CLUSTER: TableSchema = TableSchema::new(&[
         "node",
         Map("sin-1", &AnyOf(&[NonEmptyList(&ADDRESS), ValueType::Table(&NODE)])),
         "",
-        "Nodes in the cluster, keyed by name. Nodes are required unless the cluster has a `target` or \
-         registers its addresses in a dynamic zone.",
+        "Nodes in the cluster, keyed by name. Nodes are required unless the cluster has a `target` or an \
+         `inventory`, or registers its addresses in a dynamic zone.",
+    ),
+    optional_key(
+        "inventory",
+        ValueType::Table(&INVENTORY),
+        "",
+        "External list of the cluster's nodes, which each nameserver fetches periodically. The listed nodes \
+         are added to those in `node`. See [Autoscaling](autoscaling.md).",
     ),
 ]);
 

@@ -14,6 +14,7 @@ mod clusters;
 mod eviction;
 mod expect;
 mod file;
+mod inventory;
 mod json_schema;
 mod key;
 mod markdown;

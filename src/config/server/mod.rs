@@ -94,7 +94,7 @@ pub struct ServerConfig {
     pub git: Option<SpannedValue<GitConfig>>,
     /// The Git working copy from which zones, databases and geofeeds were read, if any.
     pub working_copy: Option<PathBuf>,
-    /// The secret files of the checks in clusters.toml; empty until that file is read.
+    /// The secret files of the checks and inventories in clusters.toml; empty until that file is read.
     pub check_secrets: Vec<SpannedValue<PathBuf>>,
     /// Reload settings.
     pub reload: ReloadConfig,

@@ -193,14 +193,32 @@ impl ExposedNames {
             let check = check.filter(|_| {
                 checked_services.iter().any(|service| can_select_cluster(service, cluster, zone, file))
             });
-            if expose.cluster_answers == ClusterAnswerMode::Steered
+            // Static records cannot follow an inventory.
+            let has_inventory = cluster.discovery.is_some();
+            if (expose.cluster_answers == ClusterAnswerMode::Steered || has_inventory)
                 && (check.is_some() || cluster.check.is_some())
             {
                 exposed.services.push(build_cluster_service(expose, name.clone(), cluster, check));
+            } else if has_inventory {
+                let message = format!(
+                    "cannot expose cluster `{}`: the nodes from its inventory need a health check",
+                    cluster.key.value
+                );
+                let diagnostic = Diagnostic::error(expose.span.clone(), message)
+                    .with_related(cluster.key.span.clone(), "this cluster has no `check`");
+                diagnostics.push(diagnostic.with_hint("add `check = \"…\"` to the cluster"));
             } else {
                 exposed
                     .static_records
                     .extend(addresses.map(|address| (name.clone(), ExposedRecord::Address(address.ip))));
+            }
+            if has_inventory && expose.include_nodes {
+                let message = format!(
+                    "the nodes from the inventory of cluster `{}` get no hostnames of their own",
+                    cluster.key.value
+                );
+                let hint = format!("use the cluster's hostname, {name}");
+                diagnostics.push(Diagnostic::note(expose.span.clone(), message).with_hint(hint));
             }
             for node in cluster.nodes.iter().filter(|_| expose.include_nodes) {
                 let Some(name) = child_name(&name, &node.node.key, diagnostics) else { continue };

@@ -12,6 +12,7 @@
 //! external_targets  services that may answer with a CNAME: records that conflict with it or point to it
 //! acme              TSIG keys of ACME challenge names; conflicts with records
 //! dynamic           keys and clusters of dynamic zones; clusters whose nodes come from dynamic updates
+//! discovery         clusters whose nodes come from an inventory, and the services that use them
 //! coverage          whether each service's policy has clusters, addresses and checks
 //! detection_time    whether failures are detected within one TTL
 //! detection_hint    health check settings that would detect them in time
@@ -58,6 +59,7 @@ mod checks;
 mod coverage;
 mod detection_hint;
 mod detection_time;
+mod discovery;
 mod dnssec;
 mod dynamic;
 mod eviction;
@@ -125,7 +127,8 @@ pub(crate) fn validate_config(
     expose::check_node_pathways(&config, diagnostics);
     dnssec::cap_soa_expire(&mut config, diagnostics);
     let key_index = ids::KeyIndex::new(&config.clusters);
-    let inventory = build_inventory(&config.clusters, &key_index, diagnostics);
+    let mut inventory = build_inventory(&config.clusters, &key_index, diagnostics);
+    discovery::attach_inventories(&config, &mut inventory, diagnostics);
     let checks = checks::resolve_checks(&config, &key_index, diagnostics);
     let balance = resolve_balance_config(&config.clusters, diagnostics);
     let policies = policies::PolicyTable::resolve(&config, &key_index, diagnostics);
@@ -216,6 +219,10 @@ pub(crate) fn validate_config(
         previous_orders: AssignmentCache::new(),
     };
     dynamic::add_dynamic_clusters(&mut parts, diagnostics)?;
+    discovery::check_inventory_services(&parts, &spans.services, diagnostics);
+    if has_errors(diagnostics) {
+        return None;
+    }
     Some(ValidatedConfig {
         server,
         parts,

@@ -27,6 +27,7 @@ use self::http::{parse_alpn_protocols, parse_http_check, parse_tls_settings};
 use self::icmp::parse_icmp_check;
 use self::media::{parse_flv_check, parse_grpc_check, parse_hls_check, parse_whip_check};
 use self::publish::read_timing_key;
+pub(crate) use self::request::parse_header;
 use self::rtmp::parse_rtmp_check;
 pub(crate) use self::secrets::CheckSecretFiles;
 use self::secrets::parse_secret_files;

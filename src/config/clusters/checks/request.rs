@@ -61,7 +61,7 @@ pub(super) fn parse_request_headers(
 }
 
 /// Parses a header's name and value (RFC 9110 §5.1, §5.5).
-pub(super) fn parse_header(
+pub(crate) fn parse_header(
     entry: &ConfigValue<'_>,
     diagnostics: &mut Vec<Diagnostic>,
 ) -> Option<(String, String)> {

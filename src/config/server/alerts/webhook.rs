@@ -199,12 +199,12 @@ fn parse_url(text: &str) -> Result<ReceiverUrl, String> {
 
 /// Returns whether `host` is a loopback host. Secrets may be sent there without TLS, because they never cross
 /// a network.
-pub(super) fn is_loopback_host(host: &str) -> bool {
+pub(crate) fn is_loopback_host(host: &str) -> bool {
     host.eq_ignore_ascii_case("localhost") || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
 }
 
 /// Splits `host`, `host:port` or `[v6]:port` into the host, without brackets, and the port, if there is one.
-pub(super) fn split_host_port(text: &str) -> Result<(String, Option<u16>), String> {
+pub(crate) fn split_host_port(text: &str) -> Result<(String, Option<u16>), String> {
     let (host, port) = match text.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
         Some((host, rest)) if rest.is_empty() || rest.starts_with(':') => (host, rest.strip_prefix(':')),
         _ => text.split_once(':').map_or((text, None), |(host, port)| (host, Some(port))),

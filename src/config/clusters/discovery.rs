@@ -1,0 +1,200 @@
+//! Parses a cluster's `inventory` table, which says where its nodes are listed while the server runs.
+
+use std::path::PathBuf;
+
+use super::checks::parse_header;
+use super::nodes::RawNode;
+use crate::diagnostic::{Diagnostic, SourceSpan};
+use crate::document::{ConfigValue, SpannedValue, TableReader};
+use crate::server::alerts::{is_loopback_host, split_host_port};
+use crate::text::networks::parse_prefix;
+use crate::text::wording::format_count;
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::topology::cluster::{FAMILY_ADDRESSES_MAX, IpFamily};
+use steerdns_core::topology::discovery::{DiscoveryEndpoint, DiscoverySource, NodeDiscovery};
+use steerdns_core::topology::geo::location::Prefix;
+
+/// The keys that apply to only one source of nodes, each with the key that selects that source.
+const SOURCE_SPECIFIC_KEYS: [(&str, &str); 4] =
+    [("headers", "url"), ("token_file", "url"), ("roots", "url"), ("type", "dns")];
+
+/// A parsed `inventory` table, without the contents of the files that it refers to.
+#[derive(Clone, Debug)]
+pub struct RawDiscovery {
+    /// The settings. A URL still lacks its token and root certificates.
+    pub settings: NodeDiscovery,
+    /// The span of `max`.
+    pub max_span: SourceSpan,
+    /// The file with the bearer token.
+    pub token_file: Option<SpannedValue<PathBuf>>,
+    /// The file with the root certificates.
+    pub roots: Option<SpannedValue<PathBuf>>,
+}
+
+/// Parses a cluster's `inventory` table. Reports an error and returns `None` if it is invalid.
+pub(super) fn parse_discovery(
+    value: &ConfigValue<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Option<RawDiscovery> {
+    let mut table = value.parse_table("`inventory`", diagnostics)?;
+    for (key, source_key) in SOURCE_SPECIFIC_KEYS {
+        if table.peek(source_key).is_none() {
+            let message = format!("`{key}` applies only to an inventory that sets `{source_key}`");
+            table.reject_key(key, &message, &format!("remove `{key}`"), diagnostics);
+        }
+    }
+    let token_file = table.take("token_file").and_then(|value| value.parse_path(diagnostics));
+    let roots = table.take("roots").and_then(|value| value.parse_path(diagnostics));
+    let source = take_source(&mut table, token_file.as_ref(), diagnostics);
+    let networks = table.take_required("networks", diagnostics).map(|list| list.parse_list(diagnostics));
+    let networks: Vec<Prefix> =
+        networks.iter().flatten().filter_map(|network| parse_prefix(network, diagnostics)).collect();
+    let max = table.take_required("max", diagnostics);
+    let nodes_max = max.as_ref().and_then(|max| max.parse_integer::<usize>(diagnostics));
+    let interval = table.take_duration("interval", diagnostics);
+    let drain_time = table.take_duration("drain", diagnostics);
+    let probes_listed_port = table.take_enum("probe_port", &[("check", false), ("list", true)], diagnostics);
+    table.finish(diagnostics);
+    if networks.is_empty() {
+        return None;
+    }
+    let (source, nodes_max) = (source?, nodes_max?);
+    let settings = NodeDiscovery { source, networks, nodes_max, interval, drain_time, probes_listed_port };
+    Some(RawDiscovery { settings, max_span: max?.span, token_file, roots })
+}
+
+/// Reports an inventory whose `max` does not suit its cluster: together with the configured `nodes`, that
+/// many nodes would exceed the address limit, or would be fewer than `min_nodes`.
+pub(super) fn validate_nodes_max(
+    discovery: &RawDiscovery,
+    nodes: &[RawNode],
+    min_nodes: &SpannedValue<u16>,
+    diagnostics: &mut Vec<Diagnostic>,
+) {
+    let max = discovery.settings.nodes_max;
+    for family in IpFamily::ALL {
+        let is_in_family = |ip| IpFamily::from_address(ip) == family;
+        let addresses = nodes.iter().flat_map(|node| &node.node.addresses);
+        let configured = addresses.filter(|address| is_in_family(address.ip)).count();
+        let is_listed = discovery.settings.networks.iter().any(|network| is_in_family(network.address()));
+        if is_listed && configured + max > FAMILY_ADDRESSES_MAX {
+            let message = format!(
+                "`max` is too high: a cluster can have at most {FAMILY_ADDRESSES_MAX} {} addresses, and its \
+                 configured nodes use {configured}",
+                family.name()
+            );
+            let diagnostic = Diagnostic::error(discovery.max_span.clone(), message);
+            diagnostics.push(diagnostic.with_hint("decrease `max`, or split the cluster"));
+            return;
+        }
+        let has_family = |node: &&RawNode| node.node.addresses.iter().any(|address| is_in_family(address.ip));
+        let most = nodes.iter().filter(has_family).count() + if is_listed { max } else { 0 };
+        if (1..usize::from(min_nodes.value)).contains(&most) {
+            let message = format!(
+                "`min_nodes` is {}, but the cluster can have at most {} with an {} address",
+                min_nodes.value,
+                format_count(most, "node"),
+                family.name()
+            );
+            let diagnostic = Diagnostic::error(min_nodes.span.clone(), message);
+            diagnostics.push(diagnostic.with_hint(format!("set `min_nodes` to at most {most}")));
+            return;
+        }
+    }
+}
+
+/// Consumes the keys of an `inventory` table that say where the nodes are listed, and reports an error
+/// unless exactly one of `url`, `file` and `dns` is set. `token_file` is the table's key of that name.
+fn take_source(
+    table: &mut TableReader<'_>,
+    token_file: Option<&SpannedValue<PathBuf>>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Option<DiscoverySource> {
+    let (headers, record_type) = (table.take("headers"), table.take("type"));
+    match (table.take("url"), table.take("file"), table.take("dns")) {
+        (Some(url), None, None) => {
+            parse_endpoint(&url, headers.as_ref(), token_file, diagnostics).map(DiscoverySource::Url)
+        }
+        (None, Some(file), None) => {
+            file.parse_path(diagnostics).map(|path| DiscoverySource::File(path.value))
+        }
+        (None, None, Some(name)) => parse_dns_source(&name, record_type.as_ref(), diagnostics),
+        _ => {
+            let message = "`inventory` must set exactly one of `url`, `file` and `dns`";
+            let hint = "for example, `url = \"https://inventory.example.com/sin\"`";
+            diagnostics.push(Diagnostic::error(table.span().clone(), message).with_hint(hint));
+            None
+        }
+    }
+}
+
+/// Parses an inventory's `url` and `headers`. Reports a `token_file` that would be sent without TLS, or that
+/// conflicts with an `Authorization` header. Errors never quote the URL, which may contain a secret.
+fn parse_endpoint(
+    url: &ConfigValue<'_>,
+    headers: Option<&ConfigValue<'_>>,
+    token_file: Option<&SpannedValue<PathBuf>>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Option<DiscoveryEndpoint> {
+    let entries = headers.map(|headers| headers.parse_entries(diagnostics)).unwrap_or_default();
+    let headers: Vec<(String, String)> =
+        entries.iter().filter_map(|entry| parse_header(entry, diagnostics)).collect();
+    let text = url.parse_non_empty_string(diagnostics)?;
+    let host = match parse_url_host(text) {
+        Ok(host) => host,
+        Err(reason) => {
+            let diagnostic = Diagnostic::error(url.span.clone(), format!("invalid `url`: {reason}"));
+            diagnostics.push(diagnostic.with_hint("for example, `\"https://inventory.example.com/sin\"`"));
+            return None;
+        }
+    };
+    if let Some(file) = token_file {
+        if !text.starts_with("https://") && !is_loopback_host(&host) {
+            let diagnostic = Diagnostic::error(file.span.clone(), "cannot send a token without TLS");
+            diagnostics.push(diagnostic.with_hint("use `https://` in `url`, or remove `token_file`"));
+        }
+        if headers.iter().any(|(name, _)| name.eq_ignore_ascii_case("authorization")) {
+            let message = "`token_file` conflicts with the `Authorization` header in `headers`";
+            diagnostics
+                .push(Diagnostic::error(file.span.clone(), message).with_hint("remove one of the two"));
+        }
+    }
+    Some(DiscoveryEndpoint { url: text.into(), headers, roots: None })
+}
+
+/// Validates an HTTP(S) URL and returns its host, or else the reason why the URL is invalid.
+fn parse_url_host(url: &str) -> Result<String, String> {
+    let Some(("http" | "https", rest)) = url.split_once("://") else {
+        return Err("the URL must start with `http://` or `https://`".into());
+    };
+    let (authority, path) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
+    if authority.contains('@') {
+        return Err("credentials are not allowed in the URL; use `token_file` or `headers`".into());
+    }
+    if !path.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'#') {
+        return Err("the path must not contain spaces, `#` or non-ASCII characters".into());
+    }
+    split_host_port(authority).map(|(host, _)| host)
+}
+
+/// Parses an inventory's `dns` name, which is absolute even without a trailing dot, and `record_type`, its
+/// `type` key.
+fn parse_dns_source(
+    value: &ConfigValue<'_>,
+    record_type: Option<&ConfigValue<'_>>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Option<DiscoverySource> {
+    let text = value.parse_non_empty_string(diagnostics)?;
+    let is_srv = match record_type {
+        Some(record_type) => record_type.parse_enum(&[("address", false), ("srv", true)], diagnostics)?,
+        None => text.starts_with('_'),
+    };
+    let is_hostname = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte))
+        && text.bytes().any(|byte| byte.is_ascii_alphabetic());
+    let Some(name) = Name::parse(text, Some(&Name::root())).ok().filter(|_| is_hostname) else {
+        let hint = "use a fully qualified name without a scheme or port, such as `\"edge.service.consul\"`";
+        diagnostics.push(value.invalid_value_error("a DNS name").with_hint(hint));
+        return None;
+    };
+    Some(if is_srv { DiscoverySource::DnsSrv(name) } else { DiscoverySource::DnsAddresses(name) })
+}

@@ -1,0 +1,128 @@
+//! Completes the clusters whose nodes come from an inventory, and rejects settings that need to know all nodes
+//! when the configuration is loaded.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use super::parsed_config::ParsedConfig;
+use crate::clusters::discovery::RawDiscovery;
+use crate::diagnostic::{Diagnostic, SourceSpan};
+use crate::read::secrets;
+use crate::text::wording::format_value;
+use steerdns_core::authority::plan::input::PlanInput;
+use steerdns_core::steering::svcb_srv::BindingRecords;
+use steerdns_core::topology::cluster::{Cluster, Inventory, IpFamily, Node, NodeAddress, NodeOrigin};
+use steerdns_core::topology::discovery::{DiscoverySource, NodeDiscovery};
+
+/// The key of the first node that stands in for an inventory's nodes.
+const PLACEHOLDER_NODE_KEY: &str = "inventory";
+
+/// Attaches the `inventory` settings to each of the `clusters` that has them, and adds placeholders for the
+/// nodes that will be listed.
+pub(super) fn attach_inventories(
+    config: &ParsedConfig,
+    clusters: &mut Inventory,
+    diagnostics: &mut Vec<Diagnostic>,
+) {
+    for (raw, cluster) in config.clusters.clusters.iter().zip(&mut clusters.clusters) {
+        let Some(raw) = &raw.discovery else { continue };
+        let discovery = resolve_discovery(raw, config, diagnostics);
+        add_placeholder_nodes(cluster, &discovery);
+        cluster.discovery = Some(Arc::new(discovery));
+    }
+}
+
+/// Reports services that can choose a cluster with an inventory, but whose records would not follow its
+/// list: SRV records, which name nodes, and the fixed addresses that secondaries get by default.
+/// `service_spans` has the source location of each service in `input`.
+pub(super) fn check_inventory_services(
+    input: &PlanInput,
+    service_spans: &[SourceSpan],
+    diagnostics: &mut Vec<Diagnostic>,
+) {
+    let mut spans = service_spans.iter();
+    for zone in &input.zones {
+        let mut is_frozen = !zone.secondaries.grants.is_empty() && !zone.secondaries.follows_health;
+        for (steered, span) in zone.services.iter().zip(spans.by_ref()) {
+            let policy = &input.policies[usize::from(steered.service.policy.0)];
+            let ids = policy.clusters.iter().copied().chain(steered.service.all_down.fallback_cluster());
+            let mut clusters = ids.map(|id| input.inventory.cluster(id));
+            let Some(cluster) = clusters.find(|cluster| cluster.discovery.is_some()) else { continue };
+            if steered.bindings.iter().any(|(_, _, form, _)| matches!(form, BindingRecords::Srv { .. })) {
+                let message = format!(
+                    "`srv` requires a hostname for each node, but the nodes from the inventory of cluster \
+                     `{}` have none",
+                    cluster.key
+                );
+                let hint = "remove `srv`, or limit the service to clusters without an `inventory`";
+                diagnostics.push(Diagnostic::error(span.clone(), message).with_hint(hint));
+            }
+            // One error per zone is enough.
+            if std::mem::take(&mut is_frozen) {
+                let message = format!(
+                    "the secondaries of zone {} would not receive the nodes from the inventory of cluster `{}`",
+                    zone.origin, cluster.key
+                );
+                let hint = "set `export = \"health\"` in the zone's `.toml` file";
+                diagnostics.push(Diagnostic::error(span.clone(), message).with_hint(hint));
+            }
+        }
+    }
+}
+
+/// Returns the settings of the inventory `raw` with the bearer token and the root certificates from their
+/// files. Unreadable files have already been reported.
+fn resolve_discovery(
+    raw: &RawDiscovery,
+    config: &ParsedConfig,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> NodeDiscovery {
+    let mut discovery = raw.settings.clone();
+    if let DiscoverySource::Url(endpoint) = &mut discovery.source {
+        endpoint.roots =
+            raw.roots.as_ref().and_then(|path| config.includes.certificates.get(&path.value)).cloned();
+        if let Some(path) = &raw.token_file
+            && let Some(contents) = config.includes.secrets.get(&path.value)
+        {
+            match secrets::parse_check_key(contents) {
+                Ok(token) => endpoint.headers.push(("Authorization".into(), format!("Bearer {token}"))),
+                Err(reason) => {
+                    let message = format!("`{}` {reason}", format_value(&path.value.to_string_lossy()));
+                    diagnostics.push(Diagnostic::error(path.span.clone(), message));
+                }
+            }
+        }
+    }
+    discovery
+}
+
+/// Adds stand-in nodes to `cluster` until it has `min_nodes` nodes in each address family that its inventory
+/// may list. Client maps, expectations and lints then treat the cluster as up, whatever the list contains.
+fn add_placeholder_nodes(cluster: &mut Cluster, discovery: &NodeDiscovery) {
+    for family in IpFamily::ALL {
+        let is_in_family = |ip: IpAddr| IpFamily::from_address(ip) == family;
+        let mut networks = discovery.networks.iter().map(|network| network.address());
+        let Some(first) = networks.find(|ip| is_in_family(*ip)) else { continue };
+        let has_family = |node: &&Node| node.addresses.iter().any(|address| is_in_family(address.ip));
+        let missing =
+            usize::from(cluster.min_nodes).saturating_sub(cluster.nodes.iter().filter(has_family).count());
+        let addresses = (0..=u16::MAX).map(|offset| match first {
+            IpAddr::V4(v4) => IpAddr::V4(u32::from(v4).wrapping_add(offset.into()).into()),
+            IpAddr::V6(v6) => IpAddr::V6(u128::from(v6).wrapping_add(offset.into()).into()),
+        });
+        let addresses = addresses.filter(|ip| cluster.members(family).all(|(_, address)| address.ip != *ip));
+        let numbered = (2..=u16::MAX).map(|number| format!("{PLACEHOLDER_NODE_KEY}-{number}"));
+        let keys = std::iter::once(PLACEHOLDER_NODE_KEY.to_owned())
+            .chain(numbered)
+            .filter(|key| cluster.nodes.iter().all(|node| !node.key.eq_ignore_ascii_case(key)));
+        let placeholders: Vec<Node> = keys
+            .zip(addresses)
+            .take(missing)
+            .map(|(key, ip)| Node {
+                origin: NodeOrigin::Placeholder,
+                ..Node::new(&key, vec![NodeAddress::new(ip)])
+            })
+            .collect();
+        cluster.nodes.extend(placeholders);
+    }
+}
