@@ -45,6 +45,7 @@ mod geo_files;
 mod geoip;
 mod history;
 mod ignored_files;
+mod inventory;
 mod layering;
 mod learn;
 mod lint_location;

@@ -15,6 +15,7 @@ use steerdns_core::authority::plan::Plan;
 use steerdns_core::authority::publisher::changes::StateChanges;
 use steerdns_core::authority::publisher::{Publisher, PublisherEvent};
 use steerdns_core::authority::snapshot::Snapshot;
+use steerdns_core::dns::dynamic::journal::RecordJournal;
 use steerdns_core::dns::wire::name::Name;
 use steerdns_core::health::overrides::{
     ClearScope, NodeSelector, OverrideChange, RuntimeOverride, ScheduledStart,
@@ -26,6 +27,7 @@ use steerdns_core::health::target::ProbeTarget;
 use steerdns_core::health::target_status::{StoredVerdict, TargetVerdict};
 use steerdns_core::health::verdict::{FailureCause, ProbeResult, TimedProbeResult};
 use steerdns_core::topology::cluster::OverrideKind;
+use steerdns_core::topology::membership::Memberships;
 use steerdns_io::load::geo_data::GeoData;
 use steerdns_io::load::{ConfigLoader, LoadedConfig};
 
@@ -128,22 +130,24 @@ impl SimServer {
 
     /// Starts a server with a compiled plan.
     pub fn from_plan(plan: Arc<Plan>) -> SimServer {
-        SimServer::with_stored_verdicts(plan, &[])
+        SimServer::with_stored_state(plan, Memberships::new(), &[])
     }
 
     /// Returns a new server that starts from this one's saved health state, after being stopped for
     /// `downtime`.
     pub fn restart_after(&self, downtime: Duration) -> SimServer {
-        SimServer::with_stored_verdicts(
+        SimServer::with_stored_state(
             Arc::clone(&self.latest_plan),
+            self.publisher.memberships().clone(),
             &self.publisher.health_table().to_stored(self.now + downtime),
         )
     }
 
-    /// Starts a server with a plan and the verdicts that a previous run stored.
-    fn with_stored_verdicts(plan: Arc<Plan>, stored: &[StoredVerdict]) -> SimServer {
+    /// Starts a server with a plan, and the inventory nodes and verdicts that a previous run stored.
+    fn with_stored_state(plan: Arc<Plan>, memberships: Memberships, stored: &[StoredVerdict]) -> SimServer {
         let now = Instant::now();
-        let publisher = Publisher::new(Arc::clone(&plan), stored, now);
+        let publisher =
+            Publisher::with_stored_state(&plan, &RecordJournal::default(), memberships, stored, now);
         let (changes, geography) = (Vec::new(), GeoData::default());
         let (snapshot, scheduler) = (Snapshot::default(), ProbeScheduler::new(now));
         let reports = Vec::new();

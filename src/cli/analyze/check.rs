@@ -171,11 +171,13 @@ fn check_rtt_table_age(loaded: &LoadedConfig) -> Vec<Diagnostic> {
 /// were loaded, the sizes of the compiled client-to-cluster maps, and the load time.
 fn format_summary(loaded: &LoadedConfig) -> String {
     let plan = &loaded.plan;
-    // Clusters that write to dynamic zones have only placeholder nodes here.
+    // Clusters that write to dynamic zones have only placeholder nodes here, and so do inventories.
     let static_clusters = plan.inventory.clusters.iter().filter(|cluster| cluster.writer.is_none());
-    let nodes: usize = static_clusters.map(|cluster| cluster.nodes.len()).sum();
-    let targets =
-        plan.targets.iter().filter(|target| plan.inventory.cluster(target.cluster).writer.is_none());
+    let nodes: usize = static_clusters.map(|cluster| cluster.configured_nodes().count()).sum();
+    let targets = plan.targets.iter().filter(|target| {
+        let cluster = plan.inventory.cluster(target.cluster);
+        cluster.writer.is_none() && usize::from(target.node) < cluster.configured_nodes().count()
+    });
     let counts = [
         format_count(plan.served_zones.len(), "zone"),
         format_count(plan.zones.name_count(), "name"),

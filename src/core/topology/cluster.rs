@@ -387,6 +387,12 @@ impl Cluster {
         self.members(family).next().is_some()
     }
 
+    /// Returns whether any node has an address of `family`, or the cluster's inventory may list one.
+    pub(crate) fn may_have_family(&self, family: IpFamily) -> bool {
+        let mut networks = self.discovery.iter().flat_map(|discovery| &discovery.networks);
+        self.has_family(family) || networks.any(|network| IpFamily::from_address(network.address()) == family)
+    }
+
     /// Iterates over the cluster's addresses in `family`, each with the node that has it, in configuration
     /// order.
     pub fn members(&self, family: IpFamily) -> impl Iterator<Item = (&Node, &NodeAddress)> {

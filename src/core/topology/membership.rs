@@ -41,6 +41,11 @@ pub struct ClusterMembership {
 }
 
 impl ClusterMembership {
+    /// Returns the number of nodes that have left the inventory's list but have not been removed yet.
+    pub(crate) fn departing_count(&self) -> usize {
+        self.retained.len() + self.draining.len()
+    }
+
     /// Updates the cluster's nodes to a new `list` from its inventory. Nodes that are no longer listed are
     /// drained, unless they are more than half of the previous list: then they stay in rotation.
     ///
@@ -64,8 +69,7 @@ impl ClusterMembership {
         }
         // Existing nodes come first, so that new ones cannot displace them from a full cluster.
         let seniority = |node: &ListedNode| {
-            let is_same = |old: &ListedNode| old.addresses.keys().any(|ip| node.addresses.contains_key(ip));
-            present.iter().position(is_same).unwrap_or(usize::MAX)
+            present.iter().position(|old| old.shares_address_with(node)).unwrap_or(usize::MAX)
         };
         self.listed = list.nodes().to_vec();
         self.listed.sort_by_cached_key(seniority);

@@ -101,34 +101,38 @@ impl InventoryEntry {
     }
 }
 
+impl ListedNode {
+    /// Returns whether both nodes have an address in common, and so are the same machine.
+    pub(crate) fn shares_address_with(&self, other: &ListedNode) -> bool {
+        self.addresses.keys().any(|ip| other.addresses.contains_key(ip))
+    }
+}
+
 impl NodeList {
     /// Validates the `entries` that an inventory lists for `cluster`, and groups them into nodes.
     ///
-    /// Skips addresses outside the inventory's `networks` (see [`NodeList::rejected_addresses`]), and those
-    /// that a configured node of the cluster already has. An address with several ports keeps the lowest.
+    /// Skips addresses outside the inventory's `networks` (see [`NodeList::rejected_addresses`]). An address
+    /// with several ports keeps the lowest. The list may repeat configured nodes, which then take precedence.
     pub fn from_entries(cluster: &Cluster, entries: &[InventoryEntry]) -> Result<NodeList, NodeListError> {
         let discovery = cluster.discovery.as_deref().ok_or(NodeListError::NoInventory)?;
         let configured: BTreeSet<IpAddr> =
             cluster.configured_nodes().flat_map(|node| &node.addresses).map(|address| address.ip).collect();
         let mut nodes: BTreeMap<String, ListedNode> = BTreeMap::new();
         let mut keys: BTreeMap<IpAddr, String> = BTreeMap::new();
-        let (mut rejected, mut has_accepted) = (BTreeSet::new(), false);
+        let mut rejected = BTreeSet::new();
         for entry in entries {
             let ip = entry.ip.to_canonical();
-            if configured.contains(&ip) {
-                has_accepted = true;
-                continue;
-            }
             if !discovery.is_address_allowed(ip) {
                 rejected.insert(ip);
                 continue;
             }
-            has_accepted = true;
             let (key, weight) = (entry.node_key()?, entry.node_weight()?);
             if keys.insert(ip, key.clone()).is_some_and(|other| other != key) {
                 return Err(NodeListError::ConflictingNames(ip));
             }
-            if cluster.configured_nodes().any(|node| node.key.eq_ignore_ascii_case(&key)) {
+            if !configured.contains(&ip)
+                && cluster.configured_nodes().any(|node| node.key.eq_ignore_ascii_case(&key))
+            {
                 return Err(NodeListError::NameInUse(key));
             }
             let empty = ListedNode { key: key.clone(), addresses: BTreeMap::new(), weight };
@@ -139,14 +143,14 @@ impl NodeList {
             let port = node.addresses.entry(ip).or_default();
             *port = [*port, entry.port].into_iter().flatten().filter(|port| *port != 0).min();
         }
-        if let Some(first) = rejected.first().filter(|_| !has_accepted) {
+        if let Some(first) = rejected.first().filter(|_| nodes.is_empty()) {
             return Err(NodeListError::OutsideNetworks(*first));
         }
         if nodes.len() > discovery.nodes_max {
             return Err(NodeListError::TooManyNodes { count: nodes.len(), max: discovery.nodes_max });
         }
         for family in IpFamily::ALL {
-            let addresses = keys.keys().chain(&configured);
+            let addresses = keys.keys().filter(|ip| !configured.contains(*ip)).chain(&configured);
             if addresses.filter(|ip| IpFamily::from_address(**ip) == family).count() > FAMILY_ADDRESSES_MAX {
                 return Err(NodeListError::TooManyAddresses(family));
             }

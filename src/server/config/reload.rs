@@ -302,9 +302,14 @@ impl ConfigReloader {
         loaded.unusable_files =
             self.context.stats.set_unusable_files(std::mem::take(&mut loaded.unusable_files));
         let (old, new) = (&publisher.plan().inventory, &loaded.plan.inventory);
-        // The configuration never contains the addresses that clusters added dynamically.
+        // The configuration never contains the addresses that clusters added dynamically, or that an
+        // inventory listed.
         let is_dynamic = |target: &NodeSelector| {
-            old.clusters.iter().any(|cluster| cluster.writer.is_some() && target.matches_cluster(cluster))
+            let mut matching = old.clusters.iter().filter(|cluster| target.matches_cluster(cluster));
+            matching.any(|cluster| {
+                cluster.writer.is_some()
+                    || new.find_id(&cluster.key).is_some_and(|id| new.cluster(id).discovery.is_some())
+            })
         };
         let overrides = publisher.overrides().active_overrides().map(|entry| &entry.target);
         let overrides: Vec<Arc<str>> = overrides

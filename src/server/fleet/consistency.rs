@@ -36,16 +36,21 @@ const VERDICT_GRACE_PERIOD: Duration = Duration::from_secs(60);
 const RENEWAL_GRACE_PERIOD: Duration = Duration::from_secs(60 * 86_400);
 
 /// Returns a digest of the compiled configuration, by which fleet servers detect that their configurations
-/// differ. Excludes compiled routing maps, nodes added by DNS UPDATE, and zone serials that each server
-/// generates itself.
+/// differ. Excludes compiled routing maps, nodes added by DNS UPDATE or by inventories, and zone serials
+/// that each server generates itself.
 fn config_digest(plan: &Plan) -> u64 {
     let mut json = plan.to_json(None);
     // The maps also depend on the GeoIP databases.
     json["maps"] = Value::Null;
     let clusters = json["clusters"].as_array_mut().into_iter().flatten().zip(&plan.inventory.clusters);
-    clusters
-        .filter(|(_, cluster)| cluster.writer.is_some())
-        .for_each(|(cluster_json, _)| cluster_json["nodes"] = Value::Null);
+    for (cluster_json, cluster) in clusters {
+        if cluster.writer.is_some() {
+            cluster_json["nodes"] = Value::Null;
+        } else if let Some(nodes) = cluster_json["nodes"].as_array_mut() {
+            // The configured nodes come first.
+            nodes.truncate(cluster.configured_nodes().count());
+        }
+    }
     if let Some(zones) = json["zones"].as_array_mut() {
         for (zone, served) in zones.iter_mut().zip(&plan.served_zones) {
             if served.has_generated_serials() {
@@ -58,14 +63,20 @@ fn config_digest(plan: &Plan) -> u64 {
 }
 
 /// Returns a digest of the node health states (up, down or unknown) that answers are based on, for comparison
-/// with other fleet servers. A suspect node (failing checks, but not yet down) counts as up.
+/// with other fleet servers. A suspect node (failing checks, but not yet down) counts as up. Nodes that
+/// have left an inventory are omitted, because a server that started later never had them.
 fn verdicts_digest(snapshot: &Snapshot) -> u64 {
     let letter = |target: &TargetState| match target.effective_verdict {
         Verdict::Up | Verdict::Suspect { .. } => b'u',
         Verdict::Down => b'd',
         Verdict::Unknown => b'n',
     };
-    let letters: Vec<u8> = snapshot.pools.iter().flat_map(|pools| pools.targets.iter().map(letter)).collect();
+    let is_shared = |state: &&TargetState| {
+        let cluster = snapshot.plan.inventory.cluster(state.target.cluster);
+        !cluster.nodes[usize::from(state.target.node)].origin.is_departing()
+    };
+    let targets = snapshot.pools.iter().flat_map(|pools| &pools.targets);
+    let letters: Vec<u8> = targets.filter(is_shared).map(letter).collect();
     stable_digest([&letters[..]])
 }
 

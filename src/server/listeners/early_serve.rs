@@ -29,6 +29,7 @@ use steerdns_core::authority::answer::worker::Worker;
 use steerdns_core::authority::plan::Plan;
 use steerdns_core::authority::snapshot::{Snapshot, SnapshotCell};
 use steerdns_core::base::lock::lock_ignore_poison;
+use steerdns_core::topology::membership::Memberships;
 use steerdns_io::admin::control;
 use steerdns_io::load::load_without_geo_data;
 use steerdns_net::deferred::{SlowPathJob, slow_path_channel};
@@ -139,7 +140,8 @@ impl EarlyServer {
         panics::install_panic_hook();
         let stats = Arc::new(ServerStats::new(Instant::now()).with_start_time(unix_now()));
         stats.register_plan(&mut plan);
-        let snapshot = Snapshot { is_warming_up: true, ..Snapshot::all_up(Arc::new(plan)) };
+        let plan = Arc::new(plan).with_served_memberships(&Memberships::new());
+        let snapshot = Snapshot { is_warming_up: true, ..Snapshot::all_up(plan) };
         let snapshot_cell = Arc::new(SnapshotCell::new(snapshot));
         // The full server will try to bind the same sockets and report the error.
         let listeners = BoundListeners::bind(&config).ok()?;

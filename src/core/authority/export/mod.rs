@@ -72,9 +72,10 @@ pub fn attach_zone_versions(
                 )
                 .map(Arc::new)
             };
-            // The configuration has none of a dynamic zone's records, and secondaries must not get an empty
-            // zone.
-            return if zone.dynamic.is_some() { previous } else { previous.or_else(build_initial) };
+            // The configuration has neither a dynamic zone's records nor an inventory's nodes, and secondaries
+            // must not get an empty zone or placeholders.
+            let is_incomplete = zone.dynamic.is_some() || snapshot.plan.has_inventory_services(zone_index);
+            return if is_incomplete { previous } else { previous.or_else(build_initial) };
         }
         let (soa, content) = build_content(&snapshot, &snapshot, zone_index, zone.serial, now, unix_secs)?;
         Some(match previous {

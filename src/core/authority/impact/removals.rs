@@ -23,7 +23,7 @@ use crate::dns::wire::name::Name;
 use crate::dns::wire::qname::QueryName;
 use crate::dns::zone::lookup::LookupResult;
 use crate::dns::zone::record::rtype;
-use crate::topology::cluster::{ClusterId, IpFamily};
+use crate::topology::cluster::{ClusterId, IpFamily, NodeOrigin};
 use crate::topology::geo::location::Prefix;
 
 /// A change is destructive if it removes at least 1/N of a zone's services. A truncated file is missing its
@@ -42,6 +42,9 @@ pub struct RemovalBaseline {
     /// Which records each dynamic zone serves.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub dynamic: BTreeMap<Arc<str>, DynamicFilter>,
+    /// The `networks` of each cluster's inventory. Listed nodes change constantly, so `clusters` omits them.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub inventories: BTreeMap<Arc<str>, BTreeSet<String>>,
 }
 
 /// The settings of a dynamic zone that decide which of its records are served.
@@ -117,9 +120,15 @@ impl RemovalBaseline {
         for cluster in used.into_iter().map(|id| plan.inventory.cluster(id)) {
             let count = |family| match cluster.target {
                 Some(_) => 1,
-                None => cluster.members(family).count(),
+                None => {
+                    cluster.members(family).filter(|(node, _)| node.origin == NodeOrigin::Configured).count()
+                }
             };
             baseline.clusters.insert(Arc::clone(&cluster.key), IpFamily::ALL.map(count));
+            if let Some(discovery) = &cluster.discovery {
+                let networks = discovery.networks.iter().map(ToString::to_string).collect();
+                baseline.inventories.insert(Arc::clone(&cluster.key), networks);
+            }
         }
         for served in &plan.served_zones {
             let Some(dynamic) = &served.dynamic else { continue };
@@ -224,7 +233,30 @@ impl RemovalBaseline {
             destructive
                 .extend(next.clusters.get(key).and_then(|verb| describe_address_removal(key, *old, *verb)));
         }
+        destructive.extend(self.describe_inventory_removals(next));
         RemovalReport { services, destructive }
+    }
+
+    /// Returns a message for each cluster that stays in use but would lose nodes from its inventory, because
+    /// the new configuration removes its `inventory` key or narrows its `networks`. `self` summarizes the old
+    /// configuration, and `next` the new one.
+    fn describe_inventory_removals(&self, next: &RemovalBaseline) -> Vec<String> {
+        let parse = |networks: &BTreeSet<String>| -> Vec<Prefix> {
+            networks.iter().filter_map(|network| Prefix::parse(network)).collect()
+        };
+        let remaining = self.inventories.iter().filter(|(key, _)| next.clusters.contains_key(*key));
+        remaining
+            .filter_map(|(key, old)| {
+                let Some(new) = next.inventories.get(key).map(parse) else {
+                    return Some(format!("cluster {key} no longer has an inventory"));
+                };
+                let is_covered = |old: &Prefix| {
+                    new.iter().any(|new| new.prefix_len() <= old.prefix_len() && new.contains(old.address()))
+                };
+                let lost = parse(old).into_iter().find(|old| !is_covered(old))?;
+                Some(format!("cluster {key} no longer accepts inventory nodes from all of {lost}"))
+            })
+            .collect()
     }
 }
 
@@ -304,6 +336,7 @@ mod tests {
             services: BTreeMap::from([("x.test.".into(), services)]),
             clusters: clusters.iter().map(|(key, nodes)| (Arc::from(*key), [*nodes, 0])).collect(),
             dynamic: BTreeMap::new(),
+            inventories: BTreeMap::new(),
         }
     }
 

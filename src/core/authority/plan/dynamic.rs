@@ -192,7 +192,7 @@ impl Plan {
     }
 
     /// Returns whether both compiled configurations come from the same load of the configuration files, so
-    /// that they differ at most in the addresses registered by DNS UPDATE.
+    /// that they differ at most in the nodes that come from DNS UPDATE or from inventories.
     pub fn is_from_same_load(&self, other: &Plan) -> bool {
         Arc::ptr_eq(&self.zones, &other.zones)
     }

@@ -12,6 +12,7 @@ use crate::health::check::{CheckKind, HealthCheck};
 use crate::steering::rules::{ClientMatch, Policy, PolicyRule, RuleOrder};
 use crate::steering::service::{AllDownAction, Ipv6Mode, Service};
 use crate::topology::cluster::{CheckId, Cluster, ClusterId, Node, StaticOverride};
+use crate::topology::discovery::NodeDiscovery;
 
 impl Plan {
     /// Returns this compiled configuration as JSON: its zones, services, steering policies, health checks,
@@ -115,7 +116,7 @@ impl Plan {
 
     /// Describes a cluster's settings and nodes.
     fn cluster_to_json(&self, cluster: &Cluster) -> Value {
-        json!({
+        let mut json = json!({
             "cluster": &*cluster.key,
             "region": cluster.region.as_deref(),
             "place": cluster.location.map(|location| [location.lat(), location.lon()]),
@@ -127,7 +128,11 @@ impl Plan {
             "failback": cluster.failback.keyword(),
             "override": cluster.static_override.as_ref().map(override_to_json),
             "nodes": cluster.nodes.iter().map(|node| node_to_json(node, cluster.target.is_none())).collect::<Vec<_>>(),
-        })
+        });
+        if let Some(discovery) = &cluster.discovery {
+            json["inventory"] = discovery_to_json(discovery);
+        }
+        json
     }
 
     /// Summarizes a client-to-cluster map: its policy, candidate clusters, number of cluster preference lists
@@ -178,6 +183,19 @@ fn client_match_to_json(from: &ClientMatch) -> Value {
         keys.insert("prefixes".into(), from.prefixes.len().into());
     }
     keys.into()
+}
+
+/// Serializes a cluster's `inventory` settings. Omits the URL or path, which may contain a secret or differ
+/// between the nameservers of a fleet.
+fn discovery_to_json(discovery: &NodeDiscovery) -> Value {
+    json!({
+        "source": discovery.source.keyword(),
+        "networks": discovery.networks.iter().map(ToString::to_string).collect::<Vec<_>>(),
+        "max": discovery.nodes_max,
+        "interval_s": discovery.interval.as_secs_f64(),
+        "drain_s": discovery.drain_time.as_secs_f64(),
+        "probe_port": if discovery.probes_listed_port { "list" } else { "check" },
+    })
 }
 
 /// Serializes a node's name, addresses, weight and configured override. `has_addresses` is false for the

@@ -7,6 +7,7 @@ mod detection_deadlines;
 pub mod dynamic;
 pub mod input;
 mod json;
+mod memberships;
 pub mod router;
 pub(crate) mod runtime_nodes;
 mod service_lookup;
@@ -561,12 +562,13 @@ fn build_service_groups(
         let group = groups.entry((route.map, route.kind)).or_insert_with(|| {
             let map = &maps[usize::from(route.map)];
             // A cluster that writes to a dynamic zone is in its ranked lists before it has written any
-            // address.
+            // address. A cluster with an inventory stays a candidate while it is empty, like one that is
+            // forced down.
             let candidates = map
                 .candidates
                 .iter()
                 .copied()
-                .filter(|id| inventory.cluster(*id).has_family(route.family))
+                .filter(|id| inventory.cluster(*id).may_have_family(route.family))
                 .collect();
             let list_shares = if is_balanced {
                 Arc::clone(&map.policy_map.list_weights[route.family as usize])

@@ -1,6 +1,6 @@
 //! Adds nodes to a Plan at run time, instead of from the configuration.
 //!
-//! A source of nodes, such as dynamic updates, passes the current nodes of its clusters to
+//! A source of nodes, a dynamic zone or an inventory, passes the current nodes of its clusters to
 //! [`Plan::with_nodes`]. From then on they are ordinary nodes, with probes, votes, overrides and alerts.
 //! Ranked lists and ECS scopes stay as compiled, so a change does not move the clients of other clusters.
 

@@ -25,7 +25,7 @@ impl Publisher {
     pub(super) fn update_all_down(&mut self, now: Instant) {
         for index in 0..self.plan.groups.len() {
             let group = &self.plan.groups[index];
-            let is_down = is_group_down(group, &self.pools);
+            let is_down = is_group_down(&self.plan, group, &self.pools);
             if std::mem::replace(&mut self.all_down[index], is_down) == is_down {
                 continue;
             }
@@ -128,10 +128,20 @@ impl Publisher {
 
 /// Returns whether every cluster that may serve the services in `group` is down or has no address that may be
 /// served. `pools` is the health state of all clusters, indexed by cluster ID.
-pub(super) fn is_group_down(group: &ServiceGroup, pools: &[Arc<ClusterPools>]) -> bool {
+///
+/// Services with IPv4 addresses are not down for IPv6 just because their inventories list no IPv6 address.
+pub(super) fn is_group_down(plan: &Plan, group: &ServiceGroup, pools: &[Arc<ClusterPools>]) -> bool {
     let is_alive = |id: &ClusterId| {
         let pool = &pools[usize::from(id.0)].pools[usize::from(group.kind)].pool;
         !matches!(pool.status, PoolStatus::Down | PoolStatus::Withdrawn)
     };
-    !group.candidates.iter().any(is_alive)
+    let is_unused_ipv6 = || {
+        plan.pool_kinds[usize::from(group.kind)].family == IpFamily::V6
+            && !group.candidates.iter().any(|id| plan.inventory.cluster(*id).has_family(IpFamily::V6))
+            && plan
+                .routes
+                .iter()
+                .any(|route| route.service == group.services[0] && route.family == IpFamily::V4)
+    };
+    !group.candidates.iter().any(is_alive) && !is_unused_ipv6()
 }

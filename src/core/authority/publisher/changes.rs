@@ -32,13 +32,37 @@ pub struct StateChanges {
     /// Whether a new plan became active.
     pub plan_activated: bool,
     /// Whether the set of targets to probe changed, because nameservers joined or left the region or clusters
-    /// registered addresses.
+    /// gained or lost nodes.
     pub probe_list_changed: bool,
-
+    /// Changes to the nodes that clusters have from their inventories.
+    pub memberships: Vec<MembershipEvent>,
     /// New zone versions for secondaries.
     pub zone_versions: Vec<Arc<ZoneVersion>>,
     /// Certificates that expire soon, and those that were renewed afterward. Each is reported once.
     pub certificates: Vec<CertificateExpiryEvent>,
+}
+
+/// A change to the nodes that a cluster has from its inventory. All counts are zero if only names, weights or
+/// ports changed, or if the first list is empty.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MembershipEvent {
+    /// The cluster's key.
+    pub cluster: Arc<str>,
+    /// The number of nodes that joined the list or returned to it.
+    pub added: usize,
+    /// The number of nodes that left the list and are now drained.
+    pub draining: usize,
+    /// The number of nodes that left the list but stay in rotation until their health checks fail.
+    pub retained: usize,
+    /// The number of nodes that the cluster no longer has.
+    pub removed: usize,
+}
+
+impl MembershipEvent {
+    /// Creates the event for the final removal of `removed` inventory nodes from the cluster named `cluster`.
+    pub(super) fn for_removal(cluster: &str, removed: usize) -> MembershipEvent {
+        MembershipEvent { cluster: cluster.into(), added: 0, draining: 0, retained: 0, removed }
+    }
 }
 
 /// A certificate that expires soon

@@ -8,6 +8,7 @@ mod dynamic;
 mod failback;
 mod fleet;
 mod lookahead;
+mod memberships;
 mod pending_reload;
 mod pools;
 mod probe_results;
@@ -24,6 +25,7 @@ use std::time::{Duration, Instant};
 use self::changes::StateChanges;
 use self::dynamic::PendingReplacements;
 use self::fleet::PublisherFleet;
+use self::memberships::PublisherMemberships;
 use self::pending_reload::PendingReload;
 use self::pools::{BuiltPools, PoolInputs, build_cluster_pools};
 use self::spare_capacity::{SpareCapacity, mostly_failing_clusters};
@@ -49,6 +51,8 @@ use crate::health::target::{ProbeSpec, ProbeTarget, TargetId};
 use crate::health::target_status::StoredVerdict;
 use crate::steering::rerank::RankAdjustments;
 use crate::topology::cluster::{ClusterId, OverrideKind};
+use crate::topology::membership::Memberships;
+use crate::topology::node_list::NodeList;
 
 /// Maximum time that steered answers wait for the first probe results after startup.
 pub const WARMUP_MAX: Duration = Duration::from_secs(1);
@@ -77,6 +81,8 @@ pub enum PublisherEvent {
     AcmeChanged(Vec<(Name, acme_challenge::TokenChange)>),
     /// RRsets of dynamic zones were updated. Carries the journal head that includes these writes.
     DynamicUpdate(Vec<Arc<RrsetWrite>>, u64),
+    /// The inventory of the cluster with this key returned a valid list of nodes.
+    NodesListed(Arc<str>, NodeList),
     /// Whether the server may be missing records that other fleet members have.
     CatchingUp(bool),
     /// Other fleet members voted, joined or left.
@@ -123,6 +129,8 @@ pub struct Publisher {
     dynamic: Arc<DynamicZones>,
     /// Dynamic names that keep replaced addresses until the new ones have been probed.
     replacements: PendingReplacements,
+    /// The nodes that clusters have from their inventories.
+    memberships: PublisherMemberships,
     /// Clusters whose pools are out of date.
     dirty: BTreeSet<ClusterId>,
     /// Clusters whose status details changed but whose answers did not.
@@ -162,8 +170,25 @@ impl Publisher {
         saved: &[StoredVerdict],
         now: Instant,
     ) -> Publisher {
+        Publisher::with_stored_state(plan, journal, Memberships::new(), saved, now)
+    }
+
+    /// Creates the publisher, which owns the mutable serving state, from what the server stored before it
+    /// restarted: the DNS UPDATE writes in `journal`, the nodes from inventories in `memberships`, and the
+    /// health states in `saved`.
+    pub fn with_stored_state(
+        plan: &Arc<Plan>,
+        journal: &RecordJournal,
+        memberships: Memberships,
+        saved: &[StoredVerdict],
+        now: Instant,
+    ) -> Publisher {
         let dynamic = DynamicZones::from_journal(journal, plan);
-        Publisher::with_dynamic_zones(dynamic.plan_with_dynamic_nodes(plan), Arc::new(dynamic), saved, now)
+        let plan = dynamic.plan_with_dynamic_nodes(plan).with_served_memberships(&memberships);
+        let mut publisher = Publisher::with_dynamic_zones(plan, Arc::new(dynamic), saved, now);
+        publisher.memberships.clusters = memberships;
+        publisher.prune_memberships();
+        publisher
     }
 
     /// Creates the publisher, which owns the mutable serving state, in the warm-up phase in which it awaits
@@ -193,6 +218,7 @@ impl Publisher {
             acme_challenges: Arc::default(),
             dynamic,
             replacements: PendingReplacements::new(),
+            memberships: PublisherMemberships::default(),
             dirty: BTreeSet::new(),
             status_dirty: BTreeSet::new(),
             next_status_refresh: now + STATUS_REFRESH_INTERVAL,
@@ -238,11 +264,12 @@ impl Publisher {
             }
             PublisherEvent::AcmeChanged(steps) => self.apply_acme_changes(&steps, now),
             PublisherEvent::DynamicUpdate(writes, head) => self.apply_dynamic_writes(&writes, head, now),
+            PublisherEvent::NodesListed(cluster, list) => self.apply_node_list(&cluster, &list, now),
             PublisherEvent::CatchingUp(is_catching_up) => self.set_catching_up(is_catching_up),
             PublisherEvent::QuorumChanged(quorum) => self.apply_quorum(quorum, now),
             PublisherEvent::Reranked(plan, reranking) => self.apply_reranking(&plan, reranking),
             PublisherEvent::KeysChanged(plan, signing) => {
-                if Arc::ptr_eq(&plan, &self.plan) {
+                if plan.is_from_same_load(&self.plan) {
                     (self.signing, self.needs_publish) = (signing, true);
                 }
             }
@@ -266,6 +293,7 @@ impl Publisher {
         }
         std::mem::take(&mut self.dirty).into_iter().for_each(|cluster| self.rebuild_pools(cluster, now));
         self.finish_replacements(now);
+        self.remove_departed_nodes(now);
         std::mem::take(&mut self.dirty).into_iter().for_each(|cluster| self.rebuild_pools(cluster, now));
         self.needs_publish = false;
         // Rebuild clusters whose nodes fail most probes last, because they stay in rotation only if the
@@ -419,7 +447,8 @@ impl Publisher {
     }
 
     /// Runs everything that is due: expires ACME challenge records, starts and ends overrides, advances slow
-    /// starts, and ends the wait of recovered clusters for the others.
+    /// starts, ends the drains of nodes that left an inventory, and ends the wait of recovered clusters for the
+    /// others.
     fn run_timers(&mut self, now: Instant) {
         if self.acme_challenges.has_expired_tokens(now) {
             self.expire_acme_challenges(now);
@@ -431,6 +460,7 @@ impl Publisher {
             self.next_steps.iter().filter(|(_, due_time)| **due_time <= now).map(|(id, _)| *id).collect();
         self.needs_publish |= !due.is_empty() || self.recovery_deadlines.values().any(|until| *until <= now);
         self.needs_publish |= self.replacements.values().any(|replacement| replacement.deadline <= now);
+        self.needs_publish |= self.memberships.drain_deadlines.values().any(|deadline| *deadline <= now);
         self.recovery_deadlines.retain(|_, until| *until > now);
         self.dirty.extend(due);
     }

@@ -20,7 +20,7 @@ impl Publisher {
     pub(super) fn load_plan(&mut self, plan: Arc<Plan>, now: Instant) {
         let mut dynamic = DynamicZones::clone(&self.dynamic);
         dynamic.apply_plan(&plan);
-        let plan = dynamic.plan_with_dynamic_nodes(&plan);
+        let plan = dynamic.plan_with_dynamic_nodes(&plan).with_served_memberships(&self.memberships.clusters);
         let health = self.health.rebuild_for_targets(plan.targets.clone(), now);
         let probe_shares = self.fleet.preview_probe_shares(&plan);
         let pending = PendingReload::new(plan, Arc::new(dynamic), health, probe_shares, now);
@@ -49,6 +49,7 @@ impl Publisher {
         self.commit.clone_from(&plan.settings.commit);
         self.signing = Arc::clone(&plan.signing);
         self.install_topology(plan, health, now);
+        self.prune_memberships();
         self.changes.plan_activated = true;
         self.expire_acme_challenges(now);
     }

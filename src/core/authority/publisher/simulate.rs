@@ -106,7 +106,7 @@ impl Publisher {
         }
         // Undo in reverse order, because a target may have been forced down twice.
         undo.into_iter().rev().for_each(|undo| health.undo_simulation(undo));
-        let all_down = self.plan.groups.iter().map(|group| is_group_down(group, &pools)).collect();
+        let all_down = self.plan.groups.iter().map(|group| is_group_down(plan, group, &pools)).collect();
         Snapshot {
             plan: Arc::clone(&self.plan),
             commit: self.commit.clone(),

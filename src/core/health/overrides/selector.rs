@@ -98,8 +98,8 @@ impl NodeSelector {
         }
     }
 
-    /// Returns whether the selector covers an entire cluster whose nodes are added by DNS UPDATE, and so also
-    /// matches nodes that do not exist yet.
+    /// Returns whether the selector covers an entire cluster whose nodes are added by DNS UPDATE or by an
+    /// inventory, and so also matches nodes that do not exist yet.
     pub fn matches_future_nodes(&self, inventory: &Inventory) -> bool {
         let is_selected = |cluster: &Cluster| match self {
             NodeSelector::Nodes { cluster: pattern, .. } => {
@@ -107,7 +107,8 @@ impl NodeSelector {
             }
             NodeSelector::Region(_) | NodeSelector::Address(_) => self.matches_cluster(cluster),
         };
-        inventory.clusters.iter().any(|cluster| cluster.writer.is_some() && is_selected(cluster))
+        let may_gain_nodes = |cluster: &&Cluster| cluster.writer.is_some() || cluster.discovery.is_some();
+        inventory.clusters.iter().filter(may_gain_nodes).any(is_selected)
     }
 
     /// Returns the number of nodes that the selector matches.

@@ -92,6 +92,10 @@ pub fn health_conditions(
             });
         }
         for member in pool.members().filter(|member| !member.is_withdrawn()) {
+            // A node that has left its inventory is expected to go down.
+            if member.node.origin.is_departing() {
+                continue;
+            }
             let (kind, since) = match (pool.down_since(&member), pool.failing_since(&member)) {
                 (Some(since), _) => (AlertKind::NodeDown, since),
                 (None, Some(since)) => (AlertKind::NodePartlyFailing, since),
@@ -267,6 +271,8 @@ fn detect_cluster_outage(
     };
     match pool.status {
         PoolStatus::Up | PoolStatus::Unknown | PoolStatus::Withdrawn => None,
+        // The cluster's inventory has scaled it to zero.
+        _ if pool.members().all(|member| member.node.origin.is_departing()) => None,
         // An operator drained the whole cluster on purpose.
         PoolStatus::Drained if pool.members().all(|member| member.is_withdrawn()) => None,
         PoolStatus::Down | PoolStatus::Drained => Some(ClusterOutage {
@@ -294,7 +300,7 @@ fn detect_cluster_outage(
                     "cluster {cluster} has too few healthy nodes for {family}: {up} available, {needed} \
                      required {}; unavailable nodes: {}{}{}",
                     details(),
-                    names.join(", "),
+                    if names.is_empty() { "none".into() } else { names.join(", ") },
                     failover_note(snapshot, pool, analyzer),
                     drill_suffix(pool.targets(), pool.family)
                 ),

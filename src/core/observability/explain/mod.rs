@@ -136,7 +136,7 @@ pub fn explain_name(
     let set = choice
         .map(|choice| view.select_addresses(pools, &choice, (placement.slot, client.source, 0), buffer));
     let dominant = context.vicinity.map(|vicinity| {
-        let has_family = |id: &ClusterId| plan.inventory.cluster(*id).has_family(route.family);
+        let has_family = |id: &ClusterId| plan.inventory.cluster(*id).may_have_family(route.family);
         let candidates: Vec<_> = policy.clusters.iter().copied().filter(has_family).collect();
         let rank = |patch: &SubnetSegment, address| {
             rank_clusters(policy, &candidates, &plan.inventory, &patch.location, address)

@@ -189,6 +189,7 @@ pub(super) fn explain_ranked_list(
             held_back_s: pool.failback_pending.map(|since| now.saturating_duration_since(since).as_secs()),
             pool_status: match pool.pool.status {
                 _ if service.nodes.is_some() && !service.has_nodes(*id) => "absent",
+                _ if cluster.discovery.is_some() && !cluster.has_family(route.family) => "absent",
                 PoolStatus::Up => "up",
                 PoolStatus::BelowMinNodes => "short",
                 PoolStatus::Unknown => "unknown",

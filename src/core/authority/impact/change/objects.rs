@@ -14,7 +14,8 @@ use crate::dns::zone::lookup::LookupResult;
 use crate::dns::zone::record::{Record, rtype};
 use crate::dns::zone::version::is_newer_serial;
 use crate::steering::service::{AllDownAction, Ipv6Mode};
-use crate::topology::cluster::{Cluster, FailbackMode, Inventory, IpFamily, Node};
+use crate::topology::cluster::{Cluster, FailbackMode, Inventory, IpFamily, Node, NodeOrigin};
+use crate::topology::discovery::DiscoverySource;
 
 /// Size of the five integers at the end of SOA RDATA: serial, refresh, retry, expire and minimum.
 const SOA_TAIL_BYTES: usize = 20;
@@ -193,6 +194,17 @@ fn describe_clusters(inventory: &Inventory) -> BTreeMap<String, Vec<String>> {
         details.extend(cluster.target.as_ref().map(|target| format!("target {target}")));
         details.extend(cluster.region.as_ref().map(|region| format!("region {region}")));
         details.extend(cluster.capacity.map(|capacity| format!("capacity {capacity}")));
+        if let Some(discovery) = &cluster.discovery {
+            // A path differs between two checkouts of the same configuration.
+            details.push(match &discovery.source {
+                DiscoverySource::File(path) => {
+                    format!("inventory file {}", path.file_name().unwrap_or_default().to_string_lossy())
+                }
+                source => format!("inventory {source}"),
+            });
+            details.extend(discovery.networks.iter().map(|network| format!("inventory network {network}")));
+            details.push(format!("inventory max {}", discovery.nodes_max));
+        }
         details.extend((cluster.min_nodes > 1).then(|| format!("min_nodes {}", cluster.min_nodes)));
         details.extend((cluster.failback == FailbackMode::Manual).then(|| "failback manual".into()));
         details.extend(
@@ -216,6 +228,7 @@ fn describe_clusters(inventory: &Inventory) -> BTreeMap<String, Vec<String>> {
     let all = inventory.clusters.iter().flat_map(|cluster| {
         // Skip the single node of an external target: it only represents the hostname.
         let nodes = cluster.nodes.iter().filter(|_| cluster.target.is_none());
+        let nodes = nodes.filter(|node| node.origin != NodeOrigin::Placeholder);
         let nodes = nodes.map(|node| (format!("{}/{}", cluster.key, node.key), node_details(node)));
         std::iter::once((cluster.key.to_string(), cluster_details(cluster))).chain(nodes).collect::<Vec<_>>()
     });

@@ -1,0 +1,161 @@
+//! Applies the lists of inventories to the active plan without a reload, and removes the nodes that have left
+//! them. The rules are in [`crate::topology::membership`].
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Instant;
+
+use super::Publisher;
+use super::changes::MembershipEvent;
+use crate::authority::plan::Plan;
+use crate::health::target::TargetId;
+use crate::health::verdict::Verdict;
+use crate::topology::cluster::{ClusterId, OverrideKind};
+use crate::topology::membership::{ClusterMembership, Memberships};
+use crate::topology::node_list::{ListedNode, NodeList};
+
+/// The publisher's state of all inventories.
+#[derive(Debug, Default)]
+pub(super) struct PublisherMemberships {
+    /// The nodes that each cluster has from its inventory.
+    pub(super) clusters: Memberships,
+    /// When the drain of each node that left its list ends, by cluster key and node key. A restart starts these
+    /// drains again.
+    pub(super) drain_deadlines: BTreeMap<(Arc<str>, String), Instant>,
+}
+
+impl Publisher {
+    /// Returns the nodes that each cluster has from its inventory. A server stores them for its next start.
+    pub fn memberships(&self) -> &Memberships {
+        &self.memberships.clusters
+    }
+
+    /// Updates the nodes of the cluster named `key` to a new `list` from its inventory. Does nothing if that
+    /// cluster has no inventory, because a reload may have removed it since the list was fetched.
+    pub(super) fn apply_node_list(&mut self, key: &Arc<str>, list: &NodeList, now: Instant) {
+        let mut plans = self.pending_reload.iter().map(|pending| &pending.plan).chain([&self.plan]);
+        if !plans.any(|plan| has_inventory(plan, key)) {
+            return;
+        }
+        let before = self.memberships.clusters.get(&**key).cloned();
+        let after = self.memberships.clusters.entry(key.to_string()).or_default();
+        after.apply_list(list);
+        if before.as_ref() == Some(&*after) {
+            return;
+        }
+        let before = before.unwrap_or_default();
+        self.changes.memberships.push(MembershipEvent {
+            cluster: Arc::clone(key),
+            added: count_new_nodes(&before.listed, &after.listed),
+            draining: count_new_nodes(&before.draining, &after.draining),
+            retained: count_new_nodes(&before.retained, &after.retained),
+            removed: 0,
+        });
+        self.sync_inventory_nodes(now);
+    }
+
+    /// Removes the nodes that have left their inventory's list and whose drain has ended or whose health checks
+    /// have failed. The fleet's votes must have been counted.
+    pub(super) fn remove_departed_nodes(&mut self, now: Instant) {
+        let plan = Arc::clone(&self.plan);
+        let previous_deadlines = std::mem::take(&mut self.memberships.drain_deadlines);
+        let mut is_changed = false;
+        for id in plan.inventory.ids() {
+            let cluster = plan.inventory.cluster(id);
+            let Some(discovery) = &cluster.discovery else { continue };
+            let membership = self.memberships.clusters.get(&*cluster.key);
+            let Some(membership) = membership.filter(|membership| membership.departing_count() > 0) else {
+                continue;
+            };
+            let (mut remaining, count) = (membership.clone(), membership.departing_count());
+            remaining.retained.retain(|node| !self.is_gone(id, node));
+            remaining.draining.retain(|node| !self.is_gone(id, node));
+            remaining.draining.retain(|node| {
+                let key = (Arc::clone(&cluster.key), node.key.clone());
+                let deadline = previous_deadlines.get(&key).copied().unwrap_or(now + discovery.drain_time);
+                if deadline > now {
+                    self.memberships.drain_deadlines.insert(key, deadline);
+                }
+                deadline > now
+            });
+            let removed = count - remaining.departing_count();
+            if removed > 0 {
+                self.changes.memberships.push(MembershipEvent::for_removal(&cluster.key, removed));
+                self.memberships.clusters.insert(cluster.key.to_string(), remaining);
+                is_changed = true;
+            }
+        }
+        if is_changed {
+            self.sync_inventory_nodes(now);
+        }
+    }
+
+    /// Discards the stored nodes of clusters that have no inventory in the active configuration.
+    pub(super) fn prune_memberships(&mut self) {
+        let (plan, events) = (&self.plan, &mut self.changes.memberships);
+        self.memberships.clusters.retain(|key, membership: &mut ClusterMembership| {
+            let is_used = has_inventory(plan, key);
+            if !is_used {
+                let removed = membership.listed.len() + membership.departing_count();
+                events.push(MembershipEvent::for_removal(key, removed));
+            }
+            is_used
+        });
+    }
+
+    /// Updates the nodes of the active configuration, and of a pending reload, to the current memberships. If
+    /// they changed, also updates the set of addresses to probe.
+    fn sync_inventory_nodes(&mut self, now: Instant) {
+        if let Some(pending) = &mut self.pending_reload {
+            pending.plan = pending.plan.with_served_memberships(&self.memberships.clusters);
+            pending.health = pending.health.rebuild_for_targets(pending.plan.targets.clone(), now);
+            pending.probe_shares = self.fleet.preview_probe_shares(&pending.plan);
+            self.changes.probe_list_changed = true;
+        }
+        let plan = self.plan.with_served_memberships(&self.memberships.clusters);
+        if !Arc::ptr_eq(&plan, &self.plan) {
+            let health = self.health.rebuild_for_targets(plan.targets.clone(), now);
+            self.install_topology(plan, health, now);
+            self.changes.probe_list_changed = true;
+        }
+        self.needs_publish = true;
+    }
+
+    /// Returns whether `departed`, a node that has left the inventory of cluster `id`, can be removed before any
+    /// drain ends: all of its health checks have failed, or nothing probes it. Failures do not count during a
+    /// drill, while an operator forces the node up, or while this server suspects its own network.
+    fn is_gone(&self, id: ClusterId, departed: &ListedNode) -> bool {
+        let cluster = self.plan.inventory.cluster(id);
+        let position =
+            cluster.nodes.iter().position(|node| node.origin.is_departing() && *node.key == *departed.key);
+        let Some(index) = position else { return true };
+        let targets = self.target_ranges[usize::from(id.0)].clone().map(TargetId);
+        let targets: Vec<TargetId> =
+            targets.filter(|target| usize::from(self.health.target(*target).node) == index).collect();
+        let has_failed = |target: &TargetId| {
+            let member = self.health.target_verdict(*target);
+            member.without_hold_down == Verdict::Down && !member.is_drilled
+        };
+        // Such as an IPv6 address on a server without IPv6.
+        let is_unprobeable = |target: &TargetId| {
+            self.health.target_verdict(*target).verdict == Verdict::Unknown
+                && !self.health.status(*target).is_awaiting_first_result()
+        };
+        let effective = self.overrides.effective_override(cluster, &cluster.nodes[index]);
+        let is_down = targets.iter().any(has_failed)
+            && targets.iter().all(|target| has_failed(target) || is_unprobeable(target))
+            && effective.is_none_or(|effective| effective.kind != OverrideKind::Up)
+            && self.isolated_since.is_none();
+        targets.is_empty() || is_down
+    }
+}
+
+/// Returns whether the compiled configuration `plan` has a cluster named `key` that sets `inventory`.
+fn has_inventory(plan: &Plan, key: &str) -> bool {
+    plan.inventory.clusters.iter().any(|cluster| *cluster.key == *key && cluster.discovery.is_some())
+}
+
+/// Counts the nodes in `after` that share no address with a node in `before`.
+fn count_new_nodes(before: &[ListedNode], after: &[ListedNode]) -> usize {
+    after.iter().filter(|node| !before.iter().any(|old| old.shares_address_with(node))).count()
+}

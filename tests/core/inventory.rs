@@ -1,0 +1,476 @@
+//! Tests clusters whose nodes come from an inventory: their configuration, the validation of lists, and how
+//! the nodes join and leave a running server.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::time::Duration;
+
+use steerdns_core::authority::answer::worker::Worker;
+use steerdns_core::authority::impact::removals::RemovalBaseline;
+use steerdns_core::authority::plan::Plan;
+use steerdns_core::authority::publisher::PublisherEvent;
+use steerdns_core::health::verdict::{FailureCause, ProbeResult};
+use steerdns_core::observability::alert::condition::AlertKind;
+use steerdns_core::observability::alert::evaluate::health_conditions;
+use steerdns_core::topology::cluster::{Cluster, NodeOrigin};
+use steerdns_core::topology::discovery::DiscoverySource;
+use steerdns_core::topology::membership::Memberships;
+use steerdns_core::topology::node_list::{InventoryEntry, NodeList, NodeListError};
+
+use crate::support::dns_client::{TestQuery, TestResponse};
+use crate::support::sim_server::{MemoryFiles, SimServer};
+
+const INVENTORY: &str = "file = \"sin.json\", networks = [\"198.51.100.0/24\"], max = 100";
+const SINGAPORE_CLIENT: &str = "11.0.0.0/24";
+const SECOND: Duration = Duration::from_secs(1);
+const DRAIN_TIME: Duration = Duration::from_secs(300);
+
+/// Returns a configuration with static clusters in Frankfurt and Tokyo, and the cluster `sin`, whose
+/// `inventory` table has the keys `inventory`. Text that is appended to clusters.toml belongs to `sin`.
+fn config_files(inventory: &str) -> MemoryFiles {
+    let mut files = MemoryFiles::default();
+    files.insert(
+        "steerdns.toml",
+        "listen = [\"127.0.0.1:0\"]\nzones = \"small\"\n[geoip]\ndatabases = [\"countries.mmdb\"]\n",
+    );
+    let clusters = format!(
+        "[check.edge]\nkind = \"tcp\"\nport = 1\n\
+         [cluster.fra]\nplace = [50.11, 8.68]\nnode.a = [\"192.0.2.1\"]\nnode.b = [\"192.0.2.2\"]\n\
+         [cluster.tyo]\nplace = [35.68, 139.69]\nnode.a = [\"203.0.113.1\"]\nnode.b = [\"203.0.113.2\"]\n\
+         [cluster.sin]\nplace = [1.35, 103.82]\ninventory = {{ {inventory} }}\n"
+    );
+    files.insert("small/clusters.toml", &clusters);
+    files.insert("small/live.example.com.toml", "[service.play]\ncheck = \"edge\"\nanswers = 1\n");
+    files.insert(
+        "small/live.example.com.zone",
+        "$TTL 1h\n@ SOA ns1 host 1 1h 15m 2w 5m\n@ NS ns1\nns1 A 192.0.2.53\n",
+    );
+    files
+}
+
+/// Starts a server whose configured nodes are up, and whose inventory has listed nothing yet.
+fn start_server(files: &MemoryFiles) -> SimServer {
+    let mut sim = SimServer::start(files).unwrap();
+    sim.bring_all_up();
+    sim.advance(SECOND);
+    sim
+}
+
+/// Starts a server whose inventory lists the hosts 1 to 10, which are up.
+fn start_with_ten_nodes() -> SimServer {
+    let mut sim = start_server(&config_files(INVENTORY));
+    list_hosts(&mut sim, 1..=10);
+    pass_checks(&mut sim, 1..=10);
+    sim
+}
+
+/// Returns the address with the last byte `host` in the inventory's network.
+fn host_address(host: u8) -> IpAddr {
+    IpAddr::from([198, 51, 100, host])
+}
+
+/// Returns an inventory's entry for `ip` with these name and weight labels.
+fn labeled_entry(ip: &str, name: &str, weight: &str) -> InventoryEntry {
+    let entry = InventoryEntry::new(ip.parse().unwrap(), None);
+    InventoryEntry { name: Some(name.into()), weight: Some(weight.into()), ..entry }
+}
+
+/// Returns the cluster `sin` of a compiled configuration.
+fn sin_cluster(plan: &Plan) -> &Cluster {
+    plan.inventory.cluster(plan.inventory.find_id("sin").unwrap())
+}
+
+/// Passes a list to the server, as if the inventory of `sin` had returned it.
+fn list_entries(sim: &mut SimServer, entries: &[InventoryEntry]) {
+    let list = NodeList::from_entries(sin_cluster(&sim.snapshot.plan), entries).unwrap();
+    sim.handle_event(PublisherEvent::NodesListed("sin".into(), list));
+}
+
+/// Lists the addresses of `hosts`, each with the port of a Prometheus exporter.
+fn list_hosts(sim: &mut SimServer, hosts: impl IntoIterator<Item = u8>) {
+    let entries = hosts.into_iter().map(|host| InventoryEntry::new(host_address(host), Some(9100)));
+    list_entries(sim, &entries.collect::<Vec<_>>());
+}
+
+/// Gives `hosts` the same probe `result` until their health status has changed.
+fn repeat_result(sim: &mut SimServer, hosts: RangeInclusive<u8>, result: &ProbeResult) {
+    let addresses: Vec<IpAddr> = hosts.map(host_address).collect();
+    let mut targets = sim.snapshot.plan.targets.clone();
+    targets.retain(|target| addresses.contains(&target.spec.key.address));
+    let check = Arc::clone(&targets[0].spec.check);
+    for _ in 0..check.rise.max(check.fall) {
+        // A node may be removed after any probe.
+        let current = &sim.snapshot.plan.targets;
+        targets.retain(|target| current.iter().any(|other| other.spec.key == target.spec.key));
+        sim.record_result_for_all(&targets, result);
+        sim.advance(SECOND);
+    }
+}
+
+/// Brings `hosts` up.
+fn pass_checks(sim: &mut SimServer, hosts: RangeInclusive<u8>) {
+    repeat_result(sim, hosts, &ProbeResult::Succeeded(Duration::from_millis(10)));
+}
+
+/// Brings `hosts` down.
+fn fail_checks(sim: &mut SimServer, hosts: RangeInclusive<u8>) {
+    repeat_result(sim, hosts, &ProbeResult::Failed(FailureCause::refused("connect")));
+}
+
+/// Returns how many nodes of `sin` are listed, retained and draining.
+fn count_nodes(sim: &SimServer) -> [usize; 3] {
+    let nodes = &sin_cluster(&sim.snapshot.plan).nodes;
+    [NodeOrigin::Listed, NodeOrigin::Retained, NodeOrigin::Draining]
+        .map(|origin| nodes.iter().filter(|node| node.origin == origin).count())
+}
+
+/// Returns the response to an A query for the service from a client in `subnet`.
+fn resolve(sim: &SimServer, subnet: &str) -> TestResponse {
+    let query = TestQuery::new("play.live.example.com.", "A").with_subnet(subnet);
+    query.resolve(&sim.snapshot, &mut Worker::default(), sim.now)
+}
+
+/// Returns all addresses that a sample of clients in Singapore gets.
+fn singapore_addresses(sim: &SimServer) -> BTreeSet<IpAddr> {
+    let subnets = (0..16).flat_map(|high| (0..16).map(move |low| format!("11.{high}.{}.0/24", low * 16)));
+    subnets.flat_map(|subnet| resolve(sim, &subnet).addresses()).collect()
+}
+
+/// Returns whether all sampled clients in Singapore get addresses, and only those of `hosts`.
+fn is_served_by(sim: &SimServer, hosts: RangeInclusive<u8>) -> bool {
+    let addresses = singapore_addresses(sim);
+    !addresses.is_empty() && addresses.is_subset(&hosts.map(host_address).collect())
+}
+
+/// Returns the kinds of the current health alerts.
+fn alert_kinds(sim: &SimServer) -> Vec<AlertKind> {
+    let conditions = health_conditions(&sim.snapshot, sim.now, Duration::ZERO).unwrap();
+    conditions.iter().map(|condition| condition.identity.kind).collect()
+}
+
+/// Returns the errors of a configuration that must not load.
+fn load_errors(files: &MemoryFiles) -> String {
+    files.load().err().expect("the configuration is invalid")
+}
+
+#[test]
+fn scaling_a_cluster_moves_no_client_of_another_cluster_and_needs_no_reload() {
+    let mut sim = start_with_ten_nodes();
+    // Germany, France, Japan and the United Kingdom.
+    let subnets =
+        [64, 80, 144, 96].map(|base| (0..16).map(move |offset| format!("11.{}.7.0/24", base + offset)));
+    let subnets: Vec<String> = subnets.into_iter().flatten().collect();
+    let other_answers = |sim: &SimServer| -> Vec<_> {
+        let responses = subnets.iter().map(|subnet| resolve(sim, subnet));
+        responses.map(|response| (response.answers(), response.subnet_option())).collect()
+    };
+    let (before, first_plan) = (other_answers(&sim), Arc::clone(&sim.snapshot.plan));
+    assert!(before.iter().all(|(answers, _)| answers.len() == 1 && !answers[0].contains("198.51.100.")));
+    let assert_step = |sim: &SimServer, counts: [usize; 3]| {
+        assert_eq!(count_nodes(sim), counts);
+        assert_eq!(other_answers(sim), before, "{counts:?}");
+        assert_eq!(alert_kinds(sim), [], "{counts:?}");
+    };
+    sim.changes.clear();
+
+    list_hosts(&mut sim, 1..=100);
+    assert_step(&sim, [100, 0, 0]);
+    assert!(is_served_by(&sim, 1..=10), "booting nodes get no clients");
+    pass_checks(&mut sim, 11..=100);
+    assert_step(&sim, [100, 0, 0]);
+    assert!(is_served_by(&sim, 1..=100) && !is_served_by(&sim, 1..=10));
+
+    list_hosts(&mut sim, 1..=10);
+    assert_step(&sim, [10, 90, 0]);
+    fail_checks(&mut sim, 11..=100);
+    assert_step(&sim, [10, 0, 0]);
+    assert!(is_served_by(&sim, 1..=10));
+
+    list_entries(&mut sim, &[]);
+    assert_step(&sim, [0, 10, 0]);
+    fail_checks(&mut sim, 1..=10);
+    assert_step(&sim, [0, 0, 0]);
+    assert!(singapore_addresses(&sim).iter().all(|ip| ip.to_string().starts_with("203.0.113.")));
+    assert_eq!(resolve(&sim, SINGAPORE_CLIENT).addresses().len(), 1);
+
+    assert!(sim.snapshot.plan.is_from_same_load(&first_plan));
+    assert!(sim.changes.iter().all(|changes| !changes.plan_activated && changes.all_down.is_empty()));
+}
+
+#[test]
+fn cluster_has_no_nodes_and_no_alerts_before_its_first_list() {
+    let sim = start_server(&config_files(INVENTORY));
+    assert!(sin_cluster(&sim.snapshot.plan).nodes.is_empty());
+    assert!(resolve(&sim, SINGAPORE_CLIENT).addresses()[0].to_string().starts_with("203.0.113."));
+    assert_eq!(alert_kinds(&sim), []);
+}
+
+#[test]
+fn node_that_leaves_the_list_drains_and_is_then_removed() {
+    let mut sim = start_with_ten_nodes();
+    list_hosts(&mut sim, 1..=5);
+    assert_eq!(count_nodes(&sim), [5, 0, 5], "losing exactly half is an ordinary change");
+    assert!(is_served_by(&sim, 1..=5));
+    fail_checks(&mut sim, 10..=10);
+    assert_eq!((count_nodes(&sim), alert_kinds(&sim)), ([5, 0, 4], vec![]));
+    list_hosts(&mut sim, 1..=6);
+    assert_eq!(count_nodes(&sim), [6, 0, 3]);
+    assert!(singapore_addresses(&sim).contains(&host_address(6)), "a node that returns keeps its health");
+    sim.advance(DRAIN_TIME / 2);
+    assert_eq!(count_nodes(&sim), [6, 0, 3]);
+    sim.advance(DRAIN_TIME / 2);
+    assert_eq!(count_nodes(&sim), [6, 0, 0]);
+}
+
+#[test]
+fn listed_node_that_fails_raises_an_alert() {
+    let mut sim = start_with_ten_nodes();
+    fail_checks(&mut sim, 10..=10);
+    assert_eq!((count_nodes(&sim), alert_kinds(&sim)), ([10, 0, 0], vec![AlertKind::NodeDown]));
+}
+
+#[test]
+fn broken_inventory_cannot_empty_a_cluster_even_across_reloads_and_restarts() {
+    let mut sim = start_with_ten_nodes();
+    let before = singapore_addresses(&sim);
+    for _ in 0..2 {
+        list_entries(&mut sim, &[]);
+        sim.advance(DRAIN_TIME / 2);
+    }
+    sim.reload(&config_files(INVENTORY)).unwrap();
+    assert_eq!((count_nodes(&sim), singapore_addresses(&sim)), ([0, 10, 0], before.clone()));
+    let mut sim = sim.restart_after(SECOND);
+    sim.advance(SECOND);
+    assert_eq!((count_nodes(&sim), singapore_addresses(&sim)), ([0, 10, 0], before));
+    // The inventory recovers, and two nodes have really left in the meantime.
+    list_hosts(&mut sim, 1..=8);
+    assert_eq!(count_nodes(&sim), [8, 0, 2]);
+}
+
+#[test]
+fn nodes_in_rotation_keep_their_place_in_a_full_cluster() {
+    let mut sim = start_server(&config_files(INVENTORY));
+    list_hosts(&mut sim, 1..=100);
+    pass_checks(&mut sim, 1..=100);
+    list_hosts(&mut sim, 101..=200);
+    assert_eq!(count_nodes(&sim), [28, 100, 0]);
+    fail_checks(&mut sim, 1..=80);
+    assert_eq!(count_nodes(&sim), [100, 20, 0]);
+}
+
+#[test]
+fn repeated_or_reordered_list_changes_nothing() {
+    let mut sim = start_with_ten_nodes();
+    let plan = Arc::clone(&sim.snapshot.plan);
+    sim.changes.clear();
+    list_hosts(&mut sim, (1..=10).rev().chain(1..=3));
+    assert!(Arc::ptr_eq(&plan, &sim.snapshot.plan));
+    assert!(sim.changes.iter().all(|changes| changes.memberships.is_empty()));
+}
+
+#[test]
+fn machine_that_takes_over_a_name_does_not_displace_its_predecessor() {
+    let mut sim = start_server(&config_files(INVENTORY));
+    list_entries(&mut sim, &[labeled_entry("198.51.100.1", "edge", "1")]);
+    pass_checks(&mut sim, 1..=1);
+    list_entries(&mut sim, &[labeled_entry("198.51.100.2", "edge", "1")]);
+    let keys: Vec<&str> = sin_cluster(&sim.snapshot.plan).nodes.iter().map(|node| &*node.key).collect();
+    assert_eq!(keys, ["198-51-100-1", "edge"]);
+    assert!(is_served_by(&sim, 1..=1));
+}
+
+#[test]
+fn overrides_apply_to_inventory_nodes_including_later_ones() {
+    let mut sim = start_with_ten_nodes();
+    sim.apply_override("drain", "sin/198-51-100-10", None).unwrap();
+    assert!(is_served_by(&sim, 1..=9));
+    sim.apply_override("drain", "sin", None).unwrap();
+    list_hosts(&mut sim, 1..=12);
+    pass_checks(&mut sim, 11..=12);
+    assert!(singapore_addresses(&sim).iter().all(|ip| ip.to_string().starts_with("203.0.113.")));
+}
+
+#[test]
+fn reload_applies_new_networks_and_forgets_a_removed_inventory() {
+    let mut sim = start_with_ten_nodes();
+    sim.reload(&config_files(&INVENTORY.replace("/24", "/29"))).unwrap();
+    assert_eq!(count_nodes(&sim), [7, 0, 0]);
+    let mut files = config_files(INVENTORY);
+    let clusters = files.0.values_mut().find(|text| text.contains("inventory")).unwrap();
+    *clusters = clusters.replace(&format!("inventory = {{ {INVENTORY} }}"), "node.a = [\"198.51.100.1\"]");
+    sim.reload(&files).unwrap();
+    sim.advance(SECOND);
+    assert!(sim.publisher().memberships().is_empty());
+    assert!(is_served_by(&sim, 1..=1));
+}
+
+#[test]
+fn configured_node_moves_to_the_inventory_without_losing_its_clients() {
+    let mut files = config_files(INVENTORY);
+    files.append("small/clusters.toml", "node.old = [\"198.51.100.1\"]\n");
+    let mut sim = start_server(&files);
+    list_hosts(&mut sim, 1..=1);
+    assert_eq!(count_nodes(&sim), [0, 0, 0], "the configured node takes precedence");
+    sim.reload(&config_files(INVENTORY)).unwrap();
+    assert_eq!(count_nodes(&sim), [1, 0, 0]);
+    assert!(is_served_by(&sim, 1..=1));
+}
+
+#[test]
+fn inventory_without_ipv6_addresses_is_not_an_ipv6_outage() {
+    let mut files = config_files(&INVENTORY.replace("\"]", "\", \"2001:db8::/64\"]"));
+    files.append("small/live.example.com.toml", "ipv6 = \"far\"\n");
+    let mut sim = start_server(&files);
+    list_hosts(&mut sim, 1..=2);
+    pass_checks(&mut sim, 1..=2);
+    assert_eq!(alert_kinds(&sim), []);
+    let query = TestQuery::new("play.live.example.com.", "AAAA");
+    let response = query.resolve(&sim.snapshot, &mut Worker::default(), sim.now);
+    assert!(response.status().starts_with("NOERROR") && response.answers().is_empty());
+}
+
+#[test]
+fn stored_nodes_replace_the_placeholders_of_a_loaded_plan() {
+    let stored = serde_json::to_string(start_with_ten_nodes().publisher().memberships()).unwrap();
+    let stored: Memberships = serde_json::from_str(&stored).unwrap();
+    let plan = Arc::new(config_files(INVENTORY).load().unwrap().plan);
+    let origins =
+        |plan: &Plan| -> Vec<_> { sin_cluster(plan).nodes.iter().map(|node| node.origin).collect() };
+    assert_eq!(origins(&plan.with_memberships(&Memberships::new())), [NodeOrigin::Placeholder]);
+    assert_eq!(origins(&plan.with_memberships(&stored)), [NodeOrigin::Listed; 10]);
+}
+
+#[test]
+fn health_checks_use_the_listed_port_only_on_request() {
+    for (setting, port) in [("", 1), (", probe_port = \"list\"", 9100)] {
+        let mut sim = start_server(&config_files(&format!("{INVENTORY}{setting}")));
+        list_hosts(&mut sim, 1..=1);
+        assert_eq!(sim.snapshot.plan.targets.last().unwrap().spec.probe_addr.port(), port);
+    }
+}
+
+#[test]
+fn list_is_validated_against_the_bounds_and_labels() {
+    let mut files =
+        config_files("dns = \"edge.test\", networks = [\"198.51.100.0/24\", \"2001:db8::/64\"], max = 2");
+    files.append("small/clusters.toml", "node.fixed = [\"198.51.100.200\"]\n");
+    files.append("small/live.example.com.toml", "ipv6 = \"far\"\n");
+    let plan = files.load().unwrap().plan;
+    let validate = |entries: &[(&str, &str, &str)]| {
+        let entries: Vec<_> =
+            entries.iter().map(|(ip, name, weight)| labeled_entry(ip, name, weight)).collect();
+        NodeList::from_entries(sin_cluster(&plan), &entries)
+    };
+    let (one, two, outside) = ("198.51.100.1", "198.51.100.2", "192.0.2.99");
+
+    let list = validate(&[
+        (one, "Edge", "3"),
+        ("2001:db8::1", "edge", "3"),
+        ("2001:db8::", "", ""),
+        (outside, "", ""),
+    ]);
+    let list = list.unwrap();
+    let nodes: Vec<_> =
+        list.nodes().iter().map(|node| (&*node.key, node.addresses.len(), node.weight)).collect();
+    assert_eq!(nodes, [("2001-db8-0-0-0-0-0-0", 1, 1), ("edge", 2, 3)]);
+    assert_eq!(list.rejected_addresses(), [outside.parse::<IpAddr>().unwrap()]);
+
+    let error = |entries: &[(&str, &str, &str)]| validate(entries).unwrap_err();
+    assert_eq!(
+        error(&[(one, "", ""), (two, "", ""), ("198.51.100.3", "", "")]),
+        NodeListError::TooManyNodes { count: 3, max: 2 }
+    );
+    assert_eq!(error(&[(outside, "", "")]), NodeListError::OutsideNetworks(outside.parse().unwrap()));
+    assert_eq!(error(&[(one, "a.b", "")]), NodeListError::InvalidName(host_address(1)));
+    assert_eq!(error(&[(one, "", "0")]), NodeListError::InvalidWeight(host_address(1)));
+    assert_eq!(error(&[(one, "a", "1"), (two, "a", "2")]), NodeListError::ConflictingWeights("a".into()));
+    assert_eq!(error(&[(one, "a", ""), (one, "b", "")]), NodeListError::ConflictingNames(host_address(1)));
+    assert_eq!(error(&[(one, "fixed", "")]), NodeListError::NameInUse("fixed".into()));
+}
+
+#[test]
+fn invalid_inventory_settings_are_rejected() {
+    let bounds = "networks = [\"198.51.100.0/24\"], max = 10";
+    for (source, expected) in [
+        ("interval = \"5s\"", "exactly one of `url`, `file` and `dns`"),
+        ("file = \"a.json\", dns = \"edge.test\"", "exactly one of `url`, `file` and `dns`"),
+        ("url = \"inventory.test/sin\"", "must start with `http://` or `https://`"),
+        ("url = \"https://me:hunter2@inventory.test/\"", "credentials are not allowed"),
+        ("url = \"http://inventory.test/\", token_file = \"token\"", "cannot send a token without TLS"),
+        ("dns = \"edge.test:80\"", "must be a DNS name"),
+        ("file = \"a.json\", type = \"srv\"", "`type` applies only to an inventory that sets `dns`"),
+    ] {
+        let errors = load_errors(&config_files(&format!("{source}, {bounds}")));
+        assert!(errors.contains(expected) && !errors.contains("hunter2"), "{source}: {errors}");
+    }
+    let errors = load_errors(&config_files("file = \"a.json\""));
+    assert!(errors.contains("key `networks`") && errors.contains("key `max`"), "{errors}");
+    for (max, setting, expected) in [
+        ("128", "node.a = [\"198.51.100.1\"]\n", "`max` is too high"),
+        ("2", "min_nodes = 3\n", "at most 2 nodes"),
+    ] {
+        let mut files = config_files(&INVENTORY.replace("= 100", &format!("= {max}")));
+        files.append("small/clusters.toml", setting);
+        assert!(load_errors(&files).contains(expected), "{setting}");
+    }
+}
+
+#[test]
+fn token_is_sent_as_a_header_and_never_shown() {
+    let source = "url = \"https://inventory.test/sin?key=hunter2\", token_file = \"../inventory.token\"";
+    let mut files = config_files(&INVENTORY.replace("file = \"sin.json\"", source));
+    files.insert("inventory.token", "hunter2\n");
+    let plan = files.load().unwrap().plan;
+    let discovery = sin_cluster(&plan).discovery.as_ref().unwrap();
+    let DiscoverySource::Url(endpoint) = &discovery.source else { panic!("expected a URL") };
+    assert_eq!(endpoint.headers, [("Authorization".to_owned(), "Bearer hunter2".to_owned())]);
+    assert!(!format!("{discovery:?} {} {}", discovery.source, plan.to_json(None)).contains("hunter2"));
+}
+
+#[test]
+fn expectations_do_not_depend_on_the_list() {
+    let mut files = config_files(INVENTORY);
+    files.append("small/clusters.toml", "min_nodes = 3\n");
+    let expect = format!("[[expect]]\nname = \"play\"\nclient = \"{SINGAPORE_CLIENT}\"\n");
+    let expectations = format!("{expect}gets = [\"sin\"]\n{expect}down = [\"sin\"]\ngets = [\"tyo\"]\n");
+    files.insert("small/live.example.com.expect.toml", &expectations);
+    let results = files.load().unwrap().expectations;
+    assert_eq!((results.passed, results.failures.len()), (2, 0));
+}
+
+#[test]
+fn exposed_cluster_name_follows_the_list() {
+    let mut files = config_files(INVENTORY);
+    files.insert("small/live.example.com.toml", "expose = \"clusters\"\n[service.play]\ncheck = \"edge\"\n");
+    assert!(load_errors(&files).contains("cannot expose cluster `sin`"));
+    files.append("small/clusters.toml", "check = \"edge\"\n");
+    let mut sim = start_server(&files);
+    list_hosts(&mut sim, 7..=7);
+    pass_checks(&mut sim, 7..=7);
+    let query = TestQuery::new("sin.live.example.com.", "A");
+    assert_eq!(query.resolve(&sim.snapshot, &mut Worker::default(), sim.now).addresses(), [host_address(7)]);
+}
+
+#[test]
+fn secondaries_must_follow_the_list_and_never_get_placeholders() {
+    let mut files = config_files(INVENTORY);
+    files.append("steerdns.toml", "[transfer]\nallow = [\"192.0.2.0/24\"]\n");
+    assert!(load_errors(&files).contains("would not receive the nodes"));
+    files.insert("small/live.example.com.toml", "export = \"health\"\n[service.play]\ncheck = \"edge\"\n");
+    // The first version is built from a snapshot, which has the real nodes.
+    assert!(SimServer::start(&files).unwrap().snapshot.zone_version(0).is_none());
+}
+
+#[test]
+fn only_narrowing_the_networks_is_a_destructive_change() {
+    let old = RemovalBaseline::from_plan(&start_with_ten_nodes().snapshot.plan);
+    let is_destructive = |from: &str, to: &str| {
+        let plan = config_files(&INVENTORY.replace(from, to)).load().unwrap().plan;
+        old.find_removals(&RemovalBaseline::from_plan(&plan), &plan).destructive_summary().is_some()
+    };
+    assert!(!is_destructive("max = 100", "max = 20"));
+    assert!(!is_destructive("/24", "/23"));
+    assert!(is_destructive("/24", "/29"));
+}
