@@ -571,7 +571,14 @@ fn build_targets(kinds: &[(CheckKind, SocketAddr)]) -> Vec<ProbeTarget> {
         let check = HealthCheck { key: kind.as_str().into(), ..health_check(kind.clone(), addr.port()) };
         let key = TargetKey { cluster: "sin".into(), node: "n".into(), address, check: check.key.clone() };
         let spec = Arc::new(ProbeSpec { key, probe_addr: *addr, check: Arc::new(check), named_host: None });
-        ProbeTarget { cluster: ClusterId(0), node: 0, member: index as u8, check: CheckId(0), spec }
+        ProbeTarget {
+            cluster: ClusterId(0),
+            node: 0,
+            member: index as u8,
+            check: CheckId(0),
+            is_discovered: false,
+            spec,
+        }
     };
     kinds.iter().enumerate().map(target).collect()
 }

@@ -98,7 +98,10 @@ pub(crate) fn problem_node_rows(status: &ServerStatus) -> Vec<Vec<String>> {
     let clusters = status.clusters.iter();
     let targets =
         clusters.flat_map(|cluster| cluster.targets.iter().map(|target| (&cluster.cluster, target)));
-    truncate_rows(rows_by_node(targets.filter(|(_, target)| has_problem(target))), "steerdns nodes")
+    let mut targets: Vec<_> = targets.filter(|(_, target)| has_problem(target)).collect();
+    // Many booting nodes must not push a failed one off the list.
+    targets.sort_by_key(|(_, target)| target.is_starting);
+    truncate_rows(rows_by_node(targets.into_iter()), "steerdns nodes")
 }
 
 /// Returns status table rows for probe targets (one health check of one node address), each given with its
@@ -115,7 +118,8 @@ pub(crate) fn rows_by_node<'v>(
         let is_held_down = target.held_down_for_s.is_some();
         // A check that counts clients gets its own row, which shows the count.
         let counting_check = target.clients.map(|_| &target.check);
-        let problem = (target.verdict.display_name(), cause, &target.warning, is_held_down, counting_check);
+        let problem =
+            (target.display_state().display_name(), cause, &target.warning, is_held_down, counting_check);
         let index = *row_indexes.entry((cluster, &target.node, problem)).or_insert(rows.len());
         match rows.get_mut(index) {
             None => rows.push(row),
@@ -134,7 +138,7 @@ pub(crate) fn rows_by_node<'v>(
 /// Returns the status table row for one health check of one node address: node, address, check, verdict (such
 /// as `up` or `down`), age of the verdict, problems and connected clients.
 pub(crate) fn target_row(cluster: &str, target: &TargetStatus) -> Vec<String> {
-    let TargetStatus { node, address, check, verdict, age_s: age_secs, .. } = target;
+    let TargetStatus { node, address, check, age_s: age_secs, .. } = target;
     let node = format!("{cluster}/{node}");
     let problems = Some(describe_problems(target)).filter(|problems| !problems.is_empty());
     let details: Vec<String> = problems.into_iter().chain(target.clients.map(format_client_count)).collect();
@@ -142,7 +146,7 @@ pub(crate) fn target_row(cluster: &str, target: &TargetStatus) -> Vec<String> {
         node,
         address.clone(),
         check.to_string(),
-        verdict.display_name().into(),
+        target.display_state().display_name().into(),
         format_age(*age_secs),
         details.join("; "),
     ]

@@ -164,7 +164,7 @@ fn render_frame(first: &StatusSample, last: &StatusSample, use_color: bool) -> V
             format!("{:9.0}", steered(key) / seconds),
             format!("{share:4.0}%"),
             format!("{up}/{nodes} up"),
-            if cluster.effective_state() == DisplayState::Down {
+            if matches!(cluster.effective_state(), DisplayState::Down | DisplayState::Starting) {
                 "   –".into()
             } else {
                 format_utilization(cluster.load.as_ref())

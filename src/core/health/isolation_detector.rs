@@ -57,7 +57,14 @@ impl IsolationConfig {
             };
             let spec =
                 Arc::new(ProbeSpec { key, probe_addr: *address, check: check.clone(), named_host: None });
-            ProbeTarget { cluster: ClusterId(0), node: 0, member, check: CheckId(0), spec }
+            ProbeTarget {
+                cluster: ClusterId(0),
+                node: 0,
+                member,
+                check: CheckId(0),
+                is_discovered: false,
+                spec,
+            }
         };
         self.canaries.iter().zip(0..).map(target).collect()
     }

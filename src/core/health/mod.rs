@@ -9,6 +9,7 @@
 //! stalls           periods in which this nameserver could not run; they do not count against any target
 //! target_status    the publisher's view of one target, and its persisted form
 //! state_table      the publisher's view of all targets of a Plan
+//! first_success    whether a target has ever been up; a node from an inventory is starting until then
 //! quorum           combines the votes of all nameservers of a fleet into one verdict
 //! failback         clusters that have failed and wait for a manual failback
 //! segments         the HLS segments that each target lists, for comparison between nodes
@@ -25,6 +26,7 @@ pub(crate) mod composite;
 pub mod detection_bound;
 pub mod drill;
 pub mod failback;
+mod first_success;
 pub mod http_resource;
 pub mod isolation_detector;
 pub mod load_source;

@@ -38,8 +38,12 @@ pub struct VerdictTracker {
     is_down_after_up: bool,
     /// Whether an override keeps the node out of rotation. If so, going down is not a flap.
     is_withdrawn: bool,
-    /// Whether the target last went down during a drill, or while an override kept its node out of rotation.
+    /// Whether the target last went down during a drill, while an override kept its node out of rotation, or
+    /// while its node was booting.
     is_flap_exempt: bool,
+    /// Whether the target belongs to a node from an inventory that is still booting, so that failed probes are
+    /// expected.
+    is_starting: bool,
     /// Whether the target's last failure was attributed to this server's own network.
     is_local_fault: bool,
     /// The number of consecutive flaps.
@@ -100,6 +104,7 @@ impl VerdictTracker {
             is_down_after_up: false,
             is_withdrawn: false,
             is_flap_exempt: false,
+            is_starting: false,
             is_local_fault: false,
             flaps: 0,
             hold: None,
@@ -151,6 +156,17 @@ impl VerdictTracker {
         last_latency: Option<Duration>,
     ) -> VerdictTracker {
         VerdictTracker { is_unconfirmed: true, last_result_at: Some(last_result_at), last_latency, ..self }
+    }
+
+    /// Marks the probed address as belonging to a node that is still booting. Its failures until it is first
+    /// up then count neither toward flapping nor as evidence of a local network fault.
+    pub(crate) fn mark_starting(&mut self) {
+        self.is_starting = true;
+    }
+
+    /// Returns whether the probed address belongs to a node from an inventory that has not been up yet.
+    pub(crate) fn is_starting(&self) -> bool {
+        self.is_starting
     }
 
     /// Returns the health verdict that the latest probes alone give. Unlike `verdict`, it does not keep an
@@ -458,6 +474,11 @@ impl VerdictTracker {
         let was_local_fault = std::mem::take(&mut self.is_local_fault);
         let has_recovered = verdict == Verdict::Up && self.raw.verdict == Verdict::Down && !was_local_fault;
         self.recovered_at = has_recovered.then_some(now);
+        if verdict == Verdict::Up && std::mem::take(&mut self.is_starting) {
+            // Finishing booting starts a slow start like a recovery, but the next failure is the first one.
+            self.is_flap_exempt = true;
+            self.partial_failures = PartialFailureTracker::default();
+        }
         self.is_down_after_up = verdict == Verdict::Down && self.raw.verdict != Verdict::Unknown;
         self.raw.verdict = verdict;
         self.raw.since = now;

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use super::certificate::{CertificateChange, CertificateExpiry};
 use super::check::{CheckKind, HealthCheck};
 use super::composite::combine_verdicts;
+use super::first_success::{FirstSuccess, UpHistory};
 use super::probe_details::{ProbeDetail, SelfReport};
 use super::quorum::{MAX_VOTE_PROPAGATION, QuorumResult, TargetVote, VoteStatus, is_drilled};
 use super::scheduler::ProbeListEntry;
@@ -40,6 +41,8 @@ struct HealthTableEntry {
     /// If other nameservers have taken over probing the target: when this nameserver's last verdict expires.
     /// `None` if this nameserver probes the target.
     handoff_expiry: Option<Instant>,
+    /// Whether the target has ever been up.
+    first_success: FirstSuccess,
 }
 
 /// How long this nameserver's last verdict stays valid after a handoff, if no other nameserver votes on the
@@ -116,6 +119,9 @@ impl HealthTable {
     /// targets are unknown.
     pub fn rebuild_for_targets(&self, targets: Vec<ProbeTarget>, now: Instant) -> HealthTable {
         let best_verdicts = self.best_verdict_by_address();
+        let old =
+            self.entries.iter().map(|entry| (&entry.target.spec.key, entry.first_success.has_been_up()));
+        let history = UpHistory::new(old);
         let mut table = HealthTable::default();
         for target in targets {
             let id = TargetId(u32::try_from(table.entries.len()).expect("a plan's target count fits in u32"));
@@ -127,6 +133,7 @@ impl HealthTable {
                         best_verdicts.get(&target.spec.key.address).copied().unwrap_or(Verdict::Unknown);
                     let status = TargetVerdict { effective, ..status };
                     let self_report = SelfReport::default();
+                    let has_been_up = history.has_been_up(&target.spec.key).unwrap_or(false);
                     HealthTableEntry {
                         target,
                         status,
@@ -134,6 +141,7 @@ impl HealthTable {
                         self_report,
                         fleet_verdict: None,
                         handoff_expiry: None,
+                        first_success: FirstSuccess::from_history(has_been_up),
                     }
                 }
             };
@@ -219,11 +227,96 @@ impl HealthTable {
         &'b self,
         is_withdrawn: impl Fn(&ProbeTarget) -> bool + 'b,
     ) -> impl Iterator<Item = ProbeListEntry> + 'b {
-        self.entries.iter().map(move |entry| ProbeListEntry {
-            spec: entry.target.spec.clone(),
-            status: entry.status.clone(),
-            is_withdrawn: is_withdrawn(&entry.target),
+        self.entries.iter().map(move |entry| {
+            let mut status = entry.status.clone();
+            if entry.is_starting() {
+                status.tracker.mark_starting();
+            }
+            ProbeListEntry {
+                spec: entry.target.spec.clone(),
+                status,
+                is_withdrawn: is_withdrawn(&entry.target),
+            }
         })
+    }
+
+    /// Returns whether a probed address belongs to a node from an inventory that is still booting, so that its
+    /// failed probes are not failures.
+    pub(crate) fn is_starting(&self, id: TargetId) -> bool {
+        self.entry(id).is_starting()
+    }
+
+    /// Returns which of a cluster's addresses in `family` have not passed `check` since they were added, as a
+    /// mask in which bit n is the nth address. `checks` is the plan's list of checks, which `check` indexes.
+    pub(crate) fn never_up_members(
+        &self,
+        checks: &[Arc<HealthCheck>],
+        cluster: ClusterId,
+        check: CheckId,
+        family: IpFamily,
+    ) -> u128 {
+        let CheckKind::Composite(composite) = &checks[usize::from(check.0)].kind else {
+            let ids = self.pools.get(&(cluster, check, family)).into_iter().flatten();
+            let never_up = ids.map(|id| self.entry(*id)).filter(|entry| !entry.first_success.has_been_up());
+            return never_up
+                .fold(0, |mask, entry| mask | 1u128.checked_shl(entry.target.member.into()).unwrap_or(0));
+        };
+        let layers = composite.components.iter();
+        let layers: Vec<u128> =
+            layers.map(|layer| self.never_up_members(checks, cluster, *layer, family)).collect();
+        if layers.iter().all(|never_up| *never_up == 0) {
+            return 0;
+        }
+        let has_too_few_layers = |bit: &u128| {
+            layers.iter().filter(|never_up| **never_up & *bit == 0).count() < usize::from(composite.min_up)
+        };
+        (0..u128::BITS)
+            .map(|member| 1u128 << member)
+            .filter(has_too_few_layers)
+            .fold(0, |mask, bit| mask | bit)
+    }
+
+    /// Records that a probed address has been up, if this nameserver's probes or the fleet's votes now show
+    /// that. Call it after counting the votes. If so far only other nameservers have seen a node from an
+    /// inventory come up, returns when to call [`HealthTable::expire_startup_grace`].
+    pub(crate) fn record_first_success(&mut self, id: TargetId, now: Instant) -> Option<Instant> {
+        let entry = &mut self.entries[id.0 as usize];
+        if entry.status.tracker.is_passing() {
+            entry.first_success = FirstSuccess::Seen;
+        }
+        if let (FirstSuccess::Pending, Some(fleet)) = (entry.first_success, &mut entry.fleet_verdict) {
+            if entry.target.is_discovered {
+                // Nameservers vote on such a node only once it has been up, so any vote is proof of that.
+                let check = &entry.target.spec.check;
+                let rise_time = check.interval * (check.rise + 1) + check.timeout;
+                entry.first_success = FirstSuccess::SeenByPeers(now + rise_time);
+                if fleet.member.is_passing() && entry.status.tracker.verdict() == Verdict::Down {
+                    // The slow start begins on all nameservers that saw the node boot.
+                    fleet.member.recovered_at = Some(now);
+                }
+            } else if fleet.member.is_passing() {
+                entry.first_success = FirstSuccess::Seen;
+            }
+        }
+        match entry.first_success {
+            FirstSuccess::SeenByPeers(deadline) => Some(deadline),
+            FirstSuccess::Pending | FirstSuccess::Seen => None,
+        }
+    }
+
+    /// Lets this nameserver's failed probes of an address count again, if other nameservers saw its node come
+    /// up long enough ago for the local probes to have confirmed that.
+    pub(crate) fn expire_startup_grace(&mut self, id: TargetId, now: Instant) {
+        let entry = &mut self.entries[id.0 as usize];
+        if matches!(entry.first_success, FirstSuccess::SeenByPeers(deadline) if deadline <= now) {
+            entry.first_success = FirstSuccess::Seen;
+        }
+    }
+
+    /// Treats every probed address as having been up, so that a simulated failure is not mistaken for a node
+    /// that is still booting.
+    pub(crate) fn assume_all_have_been_up(&mut self) {
+        self.entries.iter_mut().for_each(|entry| entry.first_success = FirstSuccess::Seen);
     }
 
     /// Returns the health verdict of `check` on each of a cluster's node addresses in `family`, in the order
@@ -326,9 +419,12 @@ impl HealthTable {
     }
 
     /// Returns this nameserver's own view of a probed address's health, as the vote that it shares with the
-    /// other nameservers.
+    /// other nameservers. It abstains while a node from an inventory is booting.
     pub(crate) fn local_vote(&self, target: TargetId) -> TargetVote {
         let entry = self.entry(target);
+        if entry.is_starting() {
+            return TargetVote::default();
+        }
         TargetVote::from_tracker(&entry.status.tracker, entry.self_report.drain)
     }
 
@@ -446,22 +542,34 @@ impl HealthTable {
         (entry.self_report != before).then_some((id, CertificateChange::Other))
     }
 
-    /// Returns the health verdicts of all addresses that were ever probed, in the form that the state file
-    /// keeps across a restart.
+    /// Returns the health verdicts of all addresses that were ever probed or up, in the form that the state
+    /// file keeps across a restart.
     pub fn to_stored(&self, now: Instant) -> Vec<StoredVerdict> {
-        self.entries.iter().filter_map(|entry| entry.status.to_stored(&entry.target.spec, now)).collect()
+        let to_stored = |entry: &HealthTableEntry| {
+            let (spec, has_been_up) = (&entry.target.spec, entry.first_success.has_been_up());
+            let stored = entry.status.to_stored(spec, has_been_up, now);
+            stored.or_else(|| has_been_up.then(|| StoredVerdict::without_result(spec)))
+        };
+        self.entries.iter().filter_map(to_stored).collect()
     }
 
     /// Restores health verdicts from the state file for the probe targets whose health is still unknown. A
     /// stored entry must match the target's probed address, port and check kind. If several match, the one
     /// with the same cluster, node, address and check name is preferred.
+    ///
+    /// Also restores which targets have ever been up. Without any stored entries, configured nodes are assumed
+    /// to have been.
     pub(crate) fn restore_verdicts(&mut self, stored: &[StoredVerdict], now: Instant) {
         let mut by_probe_addr: HashMap<(SocketAddr, &str), Vec<&StoredVerdict>> = HashMap::new();
         for old in stored {
             by_probe_addr.entry((old.probe_addr, &old.kind)).or_default().push(old);
         }
+        let history = UpHistory::new(stored.iter().map(|old| (&old.key, old.has_been_up)));
         for entry in &mut self.entries {
             let spec = &entry.target.spec;
+            let is_assumed_up = stored.is_empty() && !entry.target.is_discovered;
+            entry.first_success =
+                FirstSuccess::from_history(history.has_been_up(&spec.key).unwrap_or(is_assumed_up));
             let Some(candidates) = by_probe_addr.get(&(spec.probe_addr, spec.check.kind.as_str())) else {
                 continue;
             };
@@ -492,6 +600,14 @@ fn composite_recovery_time(min_up: u8, layers: impl Iterator<Item = MemberVerdic
 }
 
 impl HealthTableEntry {
+    /// Returns whether this address belongs to a node from an inventory that is still booting: it fails this
+    /// nameserver's probes, and has never been up or only just came up for other nameservers.
+    fn is_starting(&self) -> bool {
+        self.target.is_discovered
+            && self.first_success != FirstSuccess::Seen
+            && !self.status.tracker.is_passing()
+    }
+
     /// Returns the health verdict that DNS responses use for this address: the one that the fleet's
     /// nameservers reached by vote if there is one, otherwise this nameserver's own.
     fn member_verdict(&self) -> MemberVerdict {

@@ -127,6 +127,8 @@ pub struct ProbeTarget {
     pub member: u8,
     /// The check.
     pub check: CheckId,
+    /// Whether the node comes from an inventory, and so is not used before its first successful check.
+    pub is_discovered: bool,
     /// The target's key and how it is probed. This part is stable across reloads.
     pub spec: Arc<ProbeSpec>,
 }
@@ -209,7 +211,15 @@ fn build_cluster_targets(
             };
             let probe_addr = address.probe_endpoint(&health_check.key, health_check.port);
             let spec = Arc::new(ProbeSpec { key, probe_addr, check: health_check.clone(), named_host: None });
-            targets.push(ProbeTarget { cluster, node: node_index, member: *member, check, spec });
+            let is_discovered = node.origin.is_discovered();
+            targets.push(ProbeTarget {
+                cluster,
+                node: node_index,
+                member: *member,
+                check,
+                is_discovered,
+                spec,
+            });
             *member += 1;
         }
     }

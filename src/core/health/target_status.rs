@@ -54,6 +54,8 @@ pub struct StoredVerdict {
     pub last_latency: Option<Duration>,
     /// How long the target had been partially failing.
     pub partial_failure_age: Option<Duration>,
+    /// Whether the target had ever been up. Unlike the verdict, this does not expire.
+    pub has_been_up: bool,
 }
 
 impl TargetVerdict {
@@ -106,7 +108,13 @@ impl TargetVerdict {
 
     /// Converts the health status of the address that `spec` probes to its form in the state file. Returns
     /// `None` if it was never probed. A suspect address (one with an unconfirmed failure) is stored as up.
-    pub(crate) fn to_stored(&self, spec: &ProbeSpec, now: Instant) -> Option<StoredVerdict> {
+    /// `has_been_up` says whether the address has ever passed its check.
+    pub(crate) fn to_stored(
+        &self,
+        spec: &ProbeSpec,
+        has_been_up: bool,
+        now: Instant,
+    ) -> Option<StoredVerdict> {
         let tracker = &self.tracker;
         // While this server is isolated, a tracked failure does not prove that the target is down.
         let is_up = self.up_or_down()? == Verdict::Up || tracker.verdict() == Verdict::Up;
@@ -128,11 +136,33 @@ impl TargetVerdict {
             partial_failure_age: tracker
                 .partially_failing_since()
                 .map(|since| now.saturating_duration_since(since)),
+            has_been_up,
         })
     }
 }
 
 impl StoredVerdict {
+    /// Creates the state file's entry for the address that `spec` probes, if it has been up but this server
+    /// has no probe result, for example because other nameservers probe it. The entry's verdict has expired.
+    pub(crate) fn without_result(spec: &ProbeSpec) -> StoredVerdict {
+        StoredVerdict {
+            key: spec.key.clone(),
+            probe_addr: spec.probe_addr,
+            kind: spec.check.kind.as_str().to_owned(),
+            is_up: true,
+            verdict_age: Duration::MAX,
+            last_result_age: Duration::MAX,
+            cause: None,
+            recovered: false,
+            flaps: 0,
+            hold_down_remaining: None,
+            is_passing: false,
+            last_latency: None,
+            partial_failure_age: None,
+            has_been_up: true,
+        }
+    }
+
     /// Restores an address's health verdict from the state file. Returns `None` if its last probe result is
     /// older than [`MAX_VERDICT_AGE`]. Like any verdict, it changes only after `rise` successes or `fall`
     /// failures, but responses treat it as unconfirmed until a probe confirms it. See

@@ -298,6 +298,13 @@ impl OverrideMasks {
         }
     }
 
+    /// Takes the addresses in `mask` out of rotation, even as a last resort, unless an operator forces them
+    /// up. Bit n is the cluster's nth address in this family.
+    pub(crate) fn exclude_unless_forced_up(&mut self, mask: u128) {
+        self.withdrawn |= mask & !self.forced_up;
+        self.drained &= !mask;
+    }
+
     /// Returns the mask of addresses that no override takes out of rotation: bit n is the cluster's nth
     /// address in this family.
     pub(crate) fn eligible_members(&self) -> u128 {

@@ -67,6 +67,9 @@ struct VerdictRow {
     /// When the target's partial failure started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     partly_since_unix_ms: Option<u64>,
+    /// Whether the target has not been up since it was added.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    never_up: bool,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -90,6 +93,7 @@ fn build_verdicts_file(stored: &[StoredVerdict], now: SystemTime) -> VerdictsFil
         passes: stored.is_passing,
         took_ms: stored.last_latency.map(duration_to_millis),
         partly_since_unix_ms: stored.partial_failure_age.map(|age| unix_ms_before(now, age)),
+        never_up: !stored.has_been_up,
     });
     VerdictsFile { steerdns_state: FORMAT_VERSION, verdicts: rows.collect() }
 }
@@ -114,6 +118,7 @@ fn parse_verdicts(text: &str, now: SystemTime) -> Result<Vec<StoredVerdict>, Str
         is_passing: row.passes,
         last_latency: row.took_ms.map(Duration::from_millis),
         partial_failure_age: row.partly_since_unix_ms.map(|since| time_since(since, now)),
+        has_been_up: !row.never_up,
     });
     Ok(stored.collect())
 }
@@ -146,6 +151,7 @@ mod tests {
             is_passing: node == "sin-1",
             last_latency: Some(Duration::from_millis(34)),
             partial_failure_age: Some(Duration::from_secs(observed_secs + 9)),
+            has_been_up: node == "sin-1",
         }
     }
 

@@ -62,8 +62,9 @@ fn config_digest(plan: &Plan) -> u64 {
 fn verdicts_digest(snapshot: &Snapshot) -> u64 {
     let letter = |target: &TargetState| match target.effective_verdict {
         Verdict::Up | Verdict::Suspect { .. } => b'u',
-        Verdict::Down => b'd',
-        Verdict::Unknown => b'n',
+        // A booting node is down for the nameservers that probe it, and unknown for the others.
+        Verdict::Down if !target.is_starting => b'd',
+        Verdict::Down | Verdict::Unknown => b'n',
     };
     let letters: Vec<u8> = snapshot.pools.iter().flat_map(|pools| pools.targets.iter().map(letter)).collect();
     stable_digest([&letters[..]])

@@ -11,7 +11,8 @@ use steerdns_core::health::verdict::Verdict;
 /// Formats the server's state as one line, such as `serving 2 zones; 35 of 36 targets up`, followed by a
 /// summary of any problems.
 pub(crate) fn format_status_line(snapshot: &Snapshot, stats: &ServerStats) -> String {
-    let all_targets = || snapshot.pools.iter().flat_map(|pools| &pools.targets);
+    let all_targets =
+        || snapshot.pools.iter().flat_map(|pools| &pools.targets).filter(|target| !target.is_starting);
     let is_up = |verdict: Verdict| matches!(verdict, Verdict::Up | Verdict::Suspect { .. });
     let up_count = all_targets().filter(|target| is_up(target.effective_verdict)).count();
     let (zones, targets) = (format_count(snapshot.plan.served_zones.len(), "zone"), all_targets().count());

@@ -252,6 +252,7 @@ fn target_status(
             .as_deref()
             .or(mismatches.warning_for(&state.target.spec.key))
             .map(Into::into),
+        is_starting: state.is_starting,
     }
 }
 

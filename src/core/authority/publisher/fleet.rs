@@ -150,6 +150,7 @@ impl Publisher {
         }
         let mut next = None;
         for (id, position) in targets.map(TargetId).zip(0..) {
+            self.health.expire_startup_grace(id, now);
             let own = self.health.local_vote(id);
             // An isolated vantage point abstains.
             let observation = if self.isolated_since.is_some() { VoteStatus::Abstain } else { own.status };
@@ -164,7 +165,8 @@ impl Publisher {
                 .map(|result| QuorumResult { is_mostly_failing: mostly_fails && result.is_held, ..result });
             let drains = self.health.self_report(id).drain || votes().any(|(_, vote)| vote.is_draining());
             let next_count = self.health.apply_quorum_result(id, result, drains, now);
-            next = [next, next_count].into_iter().flatten().min();
+            let grace_end = self.health.record_first_success(id, now);
+            next = [next, next_count, grace_end].into_iter().flatten().min();
         }
         next
     }

@@ -1,5 +1,6 @@
 //! Builds the current pools of one cluster from verdicts and overrides.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -65,7 +66,13 @@ pub(super) fn build_cluster_pools(
     let mut strengths = Vec::new();
     let pools = plan.pool_kinds.iter().enumerate().map(|(kind_index, kind)| {
         let members = &members[kind.family as usize];
-        let (pool, step, strength) = build_pool(input, id, kind_index, kind, members);
+        let never_up = kind
+            .effective_check(cluster)
+            .map_or(0, |check| health_table.never_up_members(&plan.checks, id, check, kind.family));
+        let started = members.without_starting(never_up);
+        let (mut pool, step, strength) = build_pool(input, id, kind_index, kind, &started);
+        pool.never_up = never_up & !members.overrides.forced_up;
+        pool.starting = pool.never_up & members.discovered;
         next = [next, step].into_iter().flatten().min();
         strengths.extend(strength);
         pool
@@ -84,6 +91,7 @@ pub(super) fn build_cluster_pools(
             local_verdict: state.tracker.dated_verdict(),
             effective_verdict: if is_needed { member.without_hold_down } else { member.verdict },
             is_needed,
+            is_starting: health_table.is_starting(id),
             vote: health_table.local_vote(id),
             is_probed_by_peers: !input.probe_shares.should_probe(&target.spec.key),
             flap_count: flaps,
@@ -110,9 +118,12 @@ fn is_in_rotation(plan: &Plan, cluster: &Cluster, pools: &[PoolSnapshot], target
 }
 
 /// The members of a cluster's pools for one family, with their overrides.
+#[derive(Clone)]
 struct PoolMembers {
     /// The index of each member's node in the cluster.
     nodes: Vec<u16>,
+    /// The members that come from an inventory, as a mask in which bit n is member n.
+    discovered: u128,
     overrides: OverrideMasks,
     /// The overrides after each upcoming change, earliest first.
     upcoming: Vec<UpcomingOverrides>,
@@ -136,6 +147,7 @@ impl PoolMembers {
         });
         let mut members = PoolMembers {
             nodes: Vec::new(),
+            discovered: 0,
             overrides: OverrideMasks::default(),
             upcoming: upcoming.collect(),
         };
@@ -148,10 +160,24 @@ impl PoolMembers {
                 for (upcoming, forecast) in members.upcoming.iter_mut().zip(forecasts) {
                     upcoming.masks.push(forecast.kinds[usize::from(index)]);
                 }
+                members.discovered |= u128::from(node.origin.is_discovered()) << members.nodes.len();
                 members.nodes.push(index);
             }
         }
         members
+    }
+
+    /// Returns these addresses of a cluster with those from an inventory taken out of rotation if they have
+    /// never passed their health check. Bit n of `never_up` is set if the nth address has not.
+    fn without_starting(&self, never_up: u128) -> Cow<'_, PoolMembers> {
+        let starting = never_up & self.discovered;
+        if starting == 0 {
+            return Cow::Borrowed(self);
+        }
+        let mut members = self.clone();
+        members.overrides.exclude_unless_forced_up(starting);
+        members.upcoming.iter_mut().for_each(|upcoming| upcoming.masks.exclude_unless_forced_up(starting));
+        Cow::Owned(members)
     }
 }
 
@@ -169,7 +195,8 @@ fn build_pool(
     let PoolInputs { plan, health_table, failbacks, region, now, .. } = *input;
     let cluster = plan.inventory.cluster(id);
     let assignment = &plan.assignments[usize::from(id.0)][kind.family as usize];
-    // The answers for when all nodes are down, if runtime overrides may change their addresses or their TTL.
+    // The answers for when all nodes are down, if runtime overrides or booting nodes may change their
+    // addresses or their TTL.
     let eligible = members.overrides.eligible_members();
     let is_overridden = eligible != assignment.overrides.eligible_members() || !members.upcoming.is_empty();
     let last_resort = is_overridden.then(|| {
@@ -189,6 +216,8 @@ fn build_pool(
                 fail_open_sets: last_resort,
                 slots,
                 drained_but_up: 0,
+                never_up: 0,
+                starting: 0,
                 failback_pending: held_back,
                 is_mostly_failing,
                 is_forced_up,
@@ -235,6 +264,8 @@ fn build_pool(
         fail_open_sets: last_resort,
         slots: PoolSnapshot::slots_per_node(cluster, kind.family, |member| health.slot_count(&state, member)),
         drained_but_up: health.check_results.up & health.overrides.drained,
+        never_up: 0,
+        starting: 0,
         failback_pending: state.awaiting_failback,
         is_mostly_failing: state.is_mostly_failing,
         is_forced_up: state.is_forced_up,

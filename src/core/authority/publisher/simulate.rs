@@ -21,6 +21,7 @@ impl Publisher {
     /// match `is_down`.
     pub fn new_simulated(plan: Arc<Plan>, is_down: impl Fn(&ProbeTarget) -> bool, now: Instant) -> Publisher {
         let mut publisher = Publisher::with_dynamic_zones(plan, Arc::default(), &[], now);
+        publisher.health.assume_all_have_been_up();
         for id in publisher.health.target_ids() {
             let verdict = if is_down(publisher.health.target(id)) { Verdict::Down } else { Verdict::Up };
             publisher.health.simulate_verdict(id, verdict, now);

@@ -66,6 +66,10 @@ pub struct PoolSnapshot {
     pub slots: Box<[u8]>,
     /// The addresses that are drained but pass their check, as a mask in which bit n is the nth address.
     pub(crate) drained_but_up: u128,
+    /// The addresses that have not been up since they were added, and are not forced up, as such a mask.
+    pub(crate) never_up: u128,
+    /// The addresses in `never_up` that come from an inventory. They are never served, and raise no alerts.
+    pub(crate) starting: u128,
     /// When the pool failed, if it has recovered and awaits manual failback. Until then it is served only if
     /// no other cluster is up.
     pub failback_pending: Option<Instant>,
@@ -134,6 +138,9 @@ pub struct TargetState {
     /// Whether the target stays in rotation despite hold-down or partial failure, because too few other nodes
     /// of its cluster are up.
     pub is_needed: bool,
+    /// Whether the target belongs to a node from an inventory that is still booting, so that its failed probes
+    /// are not failures.
+    pub is_starting: bool,
     /// This nameserver's vote in a fleet.
     pub vote: TargetVote,
     /// Whether other nameservers of the fleet probe the target instead of this one.
@@ -230,6 +237,8 @@ impl Snapshot {
                     fail_open_sets: None,
                     slots,
                     drained_but_up: assignment.overrides.drained,
+                    never_up: 0,
+                    starting: 0,
                     failback_pending: None,
                     is_mostly_failing: false,
                     is_forced_up: false,

@@ -57,7 +57,9 @@ impl ProbeScheduler {
                 .filter(|scheduled| scheduled.is_probed_over(family) && scheduled.is_probed_directly());
             all.filter(|scheduled| scheduled.tracked_verdict() != Verdict::Unknown)
         };
-        let nodes = || candidates().filter(|scheduled| !scheduled.is_canary);
+        let nodes = || {
+            candidates().filter(|scheduled| !scheduled.is_canary && !scheduled.timer.tracker().is_starting())
+        };
         if candidates().any(ScheduledTarget::is_host_responding)
             || !nodes().any(|scheduled| scheduled.tracked_verdict() == Verdict::Down)
         {

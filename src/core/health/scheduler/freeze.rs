@@ -89,11 +89,11 @@ impl ProbeScheduler {
             scheduled.send_error.is_none() && scheduled.timer.tracker().last_result_at().is_some()
         });
         let was_reached = |scheduled: &ScheduledTarget| {
-            scheduled
-                .timer
-                .tracker()
-                .last_result_at()
-                .is_some_and(|time| now.saturating_duration_since(time) < MAX_VERDICT_AGE)
+            let tracker = scheduled.timer.tracker();
+            !tracker.is_starting()
+                && tracker
+                    .last_result_at()
+                    .is_some_and(|time| now.saturating_duration_since(time) < MAX_VERDICT_AGE)
         };
         let (mut unroutable, mut unsent, mut total) = (0, 0, 0);
         for scheduled in self

@@ -35,6 +35,8 @@ pub enum DisplayState {
     PartlyOut,
     /// No service uses the cluster, and nothing probes its nodes.
     Unused,
+    /// The node comes from an inventory, and gets no clients until it first passes its health check.
+    Starting,
     /// No probe has finished yet.
     #[default]
     #[serde(other)]
@@ -42,7 +44,7 @@ pub enum DisplayState {
 }
 
 impl DisplayState {
-    const ALL: [(DisplayState, &str); 11] = [
+    const ALL: [(DisplayState, &str); 12] = [
         (DisplayState::Up, "up"),
         (DisplayState::HeldUp, "forced up"),
         (DisplayState::Suspect, "suspect"),
@@ -53,6 +55,7 @@ impl DisplayState {
         (DisplayState::TakenOut, "forced down"),
         (DisplayState::PartlyOut, "partially out of rotation"),
         (DisplayState::Unused, "unused"),
+        (DisplayState::Starting, "starting"),
         (DisplayState::Unknown, "unknown"),
     ];
 
@@ -78,6 +81,7 @@ impl DisplayState {
             None if addresses.iter().all(|state| *state == DisplayState::Down) => DisplayState::Down,
             None if has_any(DisplayState::Down) => DisplayState::PartlyDown,
             None if has_any(DisplayState::Suspect) => DisplayState::Suspect,
+            None if has_any(DisplayState::Starting) => DisplayState::Starting,
             None if has_any(DisplayState::Unknown) => DisplayState::Unknown,
             None if is_draining => DisplayState::Draining,
             None => DisplayState::Up,
@@ -85,8 +89,12 @@ impl DisplayState {
     }
 
     /// Combines the states of a cluster's nodes into the state that operators see for the cluster: the nodes'
-    /// common state if they all agree, or else a summary such as "partly down".
+    /// common state if they all agree, or else a summary such as "partly down". Nodes that are starting count
+    /// only if there are no others.
     pub fn from_node_states(nodes: &[DisplayState]) -> DisplayState {
+        let started: Vec<DisplayState> =
+            nodes.iter().copied().filter(|state| *state != DisplayState::Starting).collect();
+        let nodes = if started.is_empty() { nodes } else { started.as_slice() };
         let has_any = |states: &[DisplayState]| nodes.iter().any(|state| states.contains(state));
         match nodes {
             [] => DisplayState::Unused,
@@ -143,8 +151,11 @@ pub fn collect_node_states(snapshot: &Snapshot) -> Vec<ClusterNodeStates> {
     for pool in PoolEvaluation::evaluate_all(snapshot) {
         let id = usize::from(pool.id.0);
         is_used[id] |= pool.is_used;
-        for member in pool.members() {
-            let verdict = pool.verdict(&member).map(DisplayState::from);
+        for member in pool.all_members() {
+            let verdict = match pool.is_starting(&member) {
+                true => Some(DisplayState::Starting),
+                false => pool.verdict(&member).map(DisplayState::from),
+            };
             addresses.entry((id, member.node_index)).or_default().extend(verdict);
         }
     }

@@ -283,6 +283,7 @@ fn detect_cluster_outage(
             ),
             since: pool.unavailable_nodes().last().and_then(|(since, _)| *since),
         }),
+        PoolStatus::BelowMinNodes if pool.is_scaling_up() => None,
         PoolStatus::BelowMinNodes => {
             let (unavailable, total, needed) =
                 (pool.unavailable_nodes(), pool.node_count(), usize::from(pool.cluster.min_nodes));

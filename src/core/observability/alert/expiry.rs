@@ -20,7 +20,8 @@ pub fn expiry_conditions(snapshot: &Snapshot, now: Instant, unix_time: Duration)
     let all_clusters = describe_clusters(&snapshot.plan.inventory);
     let mut conditions = Vec::new();
     for (id, pools) in (0..).map(ClusterId).zip(&snapshot.pools) {
-        let certificates = pools.targets.iter().filter_map(|state| Some((state, state.certificate?)));
+        let started = pools.targets.iter().filter(|state| !state.is_starting);
+        let certificates = started.filter_map(|state| Some((state, state.certificate?)));
         for (state, certificate) in certificates.filter(|(_, certificate)| certificate.is_expiring_soon()) {
             let place = Some(all_clusters[usize::from(id.0)].clone());
             let target_conditions = certificate_conditions(state, certificate, now, unix_time);

@@ -34,6 +34,8 @@ pub(super) struct PoolEvaluation<'s> {
     pub(super) status: PoolStatus,
     /// Whether any service selects this cluster by this check. If not, its state affects no viewer.
     pub(super) is_used: bool,
+    /// The members from an inventory that have never been up, as a mask in which bit n is member n.
+    starting: u128,
     plan: &'s Plan,
     pools: &'s ClusterPools,
     /// The cluster's targets of this family, by check and member.
@@ -118,6 +120,7 @@ impl<'s> PoolEvaluation<'s> {
                     family,
                     status,
                     is_used,
+                    starting: live.starting,
                     plan,
                     pools,
                     target_states,
@@ -138,8 +141,28 @@ impl<'s> PoolEvaluation<'s> {
     }
 
     /// Returns the cluster's node addresses in the evaluated address family, in configuration order, each
-    /// with its node and any operator override.
+    /// with its node and any operator override. Omits addresses from an inventory that have never been up.
     pub(super) fn members(&self) -> impl Iterator<Item = PoolMember<'s>> {
+        self.all_members().filter(|member| !self.is_starting(member))
+    }
+
+    /// Returns whether the node address `member` comes from an inventory and has never passed this health
+    /// check, so that it is assumed to be booting.
+    pub(super) fn is_starting(&self, member: &PoolMember<'_>) -> bool {
+        self.starting.checked_shr(member.index.into()).unwrap_or(0) & 1 == 1
+    }
+
+    /// Returns whether the cluster has too few nodes only because nodes from its inventory are still booting:
+    /// all the others are available.
+    pub(super) fn is_scaling_up(&self) -> bool {
+        self.starting != 0
+            && self.node_count() < usize::from(self.cluster.min_nodes)
+            && self.unavailable_nodes().is_empty()
+    }
+
+    /// Returns all of the cluster's node addresses in the evaluated address family, including those that are
+    /// still booting, in configuration order, each with its node and any operator override.
+    pub(super) fn all_members(&self) -> impl Iterator<Item = PoolMember<'s>> {
         let (family, pools) = (self.family, self.pools);
         let nodes = self.cluster.nodes.iter().enumerate();
         let addresses = nodes.flat_map(move |(node_index, node)| {
@@ -212,12 +235,9 @@ impl<'s> PoolEvaluation<'s> {
         unavailable
     }
 
-    /// Returns the number of nodes that have an address of this family.
+    /// Returns the number of nodes that have an address of this family, without those that are still booting.
     pub(super) fn node_count(&self) -> usize {
-        let has_family = |node: &&Node| {
-            node.addresses.iter().any(|address| IpFamily::from_address(address.ip) == self.family)
-        };
-        self.cluster.nodes.iter().filter(has_family).count()
+        self.members().map(|member| member.node_index).collect::<BTreeSet<_>>().len()
     }
 
     /// Takes all addresses of one node, and returns that node and since when it has been unavailable if every

@@ -336,12 +336,14 @@ impl SummaryContext<'_> {
     }
 
     /// Returns the headline of the server's status summary when there are no problems: the number of nodes,
-    /// and how many of them operators have drained or forced down.
+    /// how many of them operators have drained or forced down, and how many are still booting.
     fn format_all_healthy(&self) -> String {
         let nodes = || self.node_states.iter().filter(|nodes| nodes.is_used).flat_map(|nodes| &nodes.states);
         let out =
             nodes().filter(|state| matches!(state, DisplayState::Drained | DisplayState::TakenOut)).count();
         let out = if out > 0 { format!(", {out} drained or forced down") } else { String::new() };
+        let starting = nodes().filter(|state| **state == DisplayState::Starting).count();
+        let out = if starting > 0 { format!("{out}, {starting} starting") } else { out };
         match nodes().count() {
             // The operator may intend to serve only zone files, or may have removed the nodes by mistake.
             // `0 nodes` would not show which.
@@ -363,11 +365,13 @@ impl SummaryContext<'_> {
             return None;
         }
         let targets = index.into_iter().flat_map(|index| &self.snapshot.pools[index].targets);
+        let targets = targets.filter(|state| !state.is_starting);
         let causes: BTreeSet<String> =
             targets.filter_map(|state| Some(state.local_verdict.current_cause()?.to_string())).collect();
         let others = if causes.len() > 1 { ", among other errors" } else { "" };
         let cause = causes.first().map_or_else(String::new, |first| format!(" ({first}{others})"));
-        Some(format!("Cluster {key} is down: 0/{} nodes healthy{cause}", nodes.len()))
+        let started = nodes.iter().filter(|state| **state != DisplayState::Starting).count();
+        Some(format!("Cluster {key} is down: 0/{started} nodes healthy{cause}"))
     }
 
     /// Returns the headline of the server's status summary when `problem` is a single failing node.

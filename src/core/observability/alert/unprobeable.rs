@@ -31,7 +31,8 @@ pub(super) fn unprobeable_check_conditions(
         counts.total += 1;
         let age = now.saturating_duration_since(state.local_verdict.since);
         let is_unknown = match state.is_probed_by_peers {
-            true => state.effective_verdict == Verdict::Unknown,
+            // The nameservers that probe a booting node do not vote on it.
+            true => state.effective_verdict == Verdict::Unknown && !state.is_starting,
             false => state.local_verdict.verdict == Verdict::Unknown,
         };
         if is_unknown && age >= state.target.spec.check.interval + UNKNOWN_GRACE_PERIOD {

@@ -33,8 +33,8 @@ pub(super) struct EvictionAssessment {
 pub(super) enum EvictionEligibility {
     /// The node is in rotation, or is healthy and has no override that removes it.
     InService,
-    /// The node is out of rotation, but not for one of the hook's causes. This includes a drill, a hold-down
-    /// and an unknown health status.
+    /// The node is out of rotation, but not for one of the hook's causes. This includes a drill, a hold-down,
+    /// an unknown health status and a node that is still booting.
     Exempt,
     /// The node is out of rotation for one of the hook's causes.
     Eligible(Arc<EvictionRequest>, ClientAlternative),
@@ -204,6 +204,9 @@ impl EvictionScope<'_> {
         if is_in_service {
             return EvictionEligibility::InService;
         }
+        if self.is_starting(node) {
+            return EvictionEligibility::Exempt;
+        }
         // In a fleet, the other nameservers still return a node that only a local override removes.
         let is_in_fleet = !self.snapshot.quorum.name.is_empty();
         let shared_override = node_override.filter(|active| {
@@ -231,6 +234,18 @@ impl EvictionScope<'_> {
         };
         let alternative = *self.alternative.get_or_init(|| self.worst_alternative());
         EvictionEligibility::Eligible(Arc::new(request), alternative)
+    }
+
+    /// Returns whether the cluster's node with index `node` comes from an inventory and has never been up for
+    /// any service that the eviction hook covers, so that it has no clients to disconnect.
+    fn is_starting(&self, node: usize) -> bool {
+        self.cluster.nodes[node].origin.is_discovered()
+            && self.routes.iter().all(|routes| {
+                let starting = self.snapshot.pool(self.id, routes.route).starting;
+                self.targets(node, routes.route)
+                    .iter()
+                    .all(|(_, state)| starting >> state.target.member & 1 == 1)
+            })
     }
 
     /// Returns whether the cluster's node with index `node` is in DNS responses, in any region, for any

@@ -426,7 +426,7 @@ impl AnswerExplanation {
         let failing: Vec<_> = nodes.filter(|node| !node.cause.is_empty() || node.has_split_vote()).collect();
         lines.extend(failing.iter().take(MAX_SHORT_FAILING_NODES).map(|node| {
             let reason = if node.has_split_vote() { node.format_votes() } else { node.cause.clone() };
-            format!("{} {} {} for {}s: {reason}", node.node, node.address, node.verdict, node.age_s)
+            format!("{} {} {} for {}s: {reason}", node.node, node.address, node.display_verdict(), node.age_s)
         }));
         if let Some(last) = lines.last_mut().filter(|_| failing.len() > MAX_SHORT_FAILING_NODES) {
             truncate_with_ellipsis(last, MAX_TXT_STRING_LEN - 40);
@@ -490,7 +490,10 @@ impl fmt::Display for AnswerExplanation {
             for node in &entry.nodes {
                 let mut line = format!(
                     "            {:<12} {:<24} {} for {}s",
-                    node.node, node.address, node.verdict, node.age_s
+                    node.node,
+                    node.address,
+                    node.display_verdict(),
+                    node.age_s
                 );
                 if !node.check.is_empty() {
                     write!(line, " (health check `{}`)", node.check)?;

@@ -123,6 +123,9 @@ pub struct ExplainedNode {
     pub held_down_s: Option<u64>,
     /// Whether the node has requested no new clients.
     pub drains: bool,
+    /// Whether the node comes from an inventory and is still booting.
+    #[serde(rename = "starting", skip_serializing_if = "std::ops::Not::not")]
+    pub is_starting: bool,
     /// The node's override; empty if there is none.
     pub pinned: String,
     /// In a fleet, the vote of each nameserver that probes the address, by nameserver name.
@@ -130,6 +133,11 @@ pub struct ExplainedNode {
 }
 
 impl ExplainedNode {
+    /// Returns this address's health status for text output, which is `starting` while its node boots.
+    pub(super) fn display_verdict(&self) -> &'static str {
+        if self.is_starting { "starting" } else { self.verdict }
+    }
+
     /// Returns whether the nameservers disagree about this address's health.
     pub(super) fn has_split_vote(&self) -> bool {
         let mut votes = self.votes.values();
@@ -240,6 +248,7 @@ fn explain_nodes(service: ServiceView<'_>, id: ClusterId, now: Instant) -> Vec<E
                 .and_then(Option::as_ref)
                 .map_or_else(String::new, format_override),
             drains: state.self_report.drain,
+            is_starting: state.is_starting,
             votes: snapshot.quorum.votes_by_nameserver(&cluster.key, index, pools.targets.len(), state.vote),
             held_down_s: state.hold_down_until.map(|until| until.saturating_duration_since(now).as_secs()),
         }

@@ -130,6 +130,9 @@ impl TargetOutageTracker {
         detection_bounds: &HashMap<Arc<str>, Duration>,
     ) -> Option<TargetOutage> {
         let TargetObservation { state, time, .. } = *observation;
+        if state.is_starting {
+            return None;
+        }
         let is_same_verdict =
             self.local_verdict_since.replace(state.local_verdict.since) == Some(state.local_verdict.since);
         if state.effective_verdict != Verdict::Down

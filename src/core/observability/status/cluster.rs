@@ -120,6 +120,17 @@ pub struct TargetStatus {
     pub drain: bool,
     /// A warning reported by the node, or one about its HLS segments.
     pub warning: Option<String>,
+    /// Whether the node comes from an inventory and is still booting. Present only if `true`.
+    #[serde(rename = "starting", skip_serializing_if = "std::ops::Not::not")]
+    pub is_starting: bool,
+}
+
+impl TargetStatus {
+    /// Returns the state that operators see for this address: this nameserver's own health verdict, or
+    /// `starting` while a node from an inventory boots.
+    pub fn display_state(&self) -> DisplayState {
+        if self.is_starting { DisplayState::Starting } else { self.verdict }
+    }
 }
 
 /// Returns whether `text` is empty. Used by `skip_serializing_if`.

@@ -22,7 +22,7 @@ pub(super) fn state_icon(state: DisplayState) -> &'static str {
         DisplayState::Suspect => "doubt",
         DisplayState::Down => "down",
         DisplayState::Draining | DisplayState::Drained | DisplayState::TakenOut => "drain",
-        DisplayState::Unknown | DisplayState::Unused => "unknown",
+        DisplayState::Starting | DisplayState::Unknown | DisplayState::Unused => "unknown",
     }
 }
 
@@ -44,7 +44,9 @@ impl ClusterUtilization {
     pub(super) fn from_cluster(cluster: &ClusterStatus) -> Option<ClusterUtilization> {
         let load = cluster.load.as_ref()?;
         Some(match load.known {
-            _ if load.capacity <= 0.0 || cluster.effective_state() == DisplayState::Down => {
+            _ if load.capacity <= 0.0
+                || matches!(cluster.effective_state(), DisplayState::Down | DisplayState::Starting) =>
+            {
                 ClusterUtilization::NoCapacity
             }
             true => ClusterUtilization::Reported(load.assigned / load.capacity),
@@ -156,7 +158,7 @@ fn distinct_values<'t>(
 fn group_by_problem<'t>(targets: &[&'t TargetStatus]) -> Vec<Vec<&'t TargetStatus>> {
     let mut groups: Vec<Vec<&TargetStatus>> = Vec::new();
     let problem =
-        |target: &'t TargetStatus| (target.verdict, &target.cause, target.held_down_for_s.is_some());
+        |target: &'t TargetStatus| (target.display_state(), &target.cause, target.held_down_for_s.is_some());
     for target in targets.iter().filter(|target| target.verdict != DisplayState::Up || target.cause.is_some())
     {
         match groups.iter_mut().find(|group| problem(group[0]) == problem(target)) {
@@ -189,7 +191,7 @@ fn render_check_results(targets: &[&TargetStatus]) -> Markup {
                     b { (distinct_values(group, |target| &target.check).join(" and ")) }
                     @let failing = distinct_values(group, |target| &target.address);
                     @if failing.len() < address_count { @for address in failing { " " code { (address) } } }
-                    ": " (target.verdict.display_name()) " for " (format_duration(target.age_s))
+                    ": " (target.display_state().display_name()) " for " (format_duration(target.age_s))
                     @if let Some(cause) = &target.cause { ", " q { (cause) } }
                     @if let Some(remaining_secs) = target.held_down_for_s { ", flapping (hold-down ends in " (format_duration(remaining_secs)) ")" }
                     @if is_in_rotation_despite_failures(target) { "; kept in rotation because too few other nodes are up" }

@@ -1,0 +1,63 @@
+//! Tracks whether a target has ever been up, which distinguishes a node that is booting from one that failed.
+//!
+//! A node that has never been up is not lost capacity. A node from an inventory is *starting* until then: it
+//! is not served, and its failed probes are not failures. Nameservers do not vote on it either, so any vote
+//! shows the rest of the fleet that it has been up.
+
+use std::collections::HashMap;
+use std::net::IpAddr;
+use std::time::Instant;
+
+use super::target::TargetKey;
+
+/// Whether a target has passed its health check since it was added.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum FirstSuccess {
+    /// The target has never been up.
+    Pending,
+    /// Another nameserver has just seen an inventory node come up. Until this deadline, local failures do not
+    /// count, because this nameserver may not have completed `rise` probes yet.
+    SeenByPeers(Instant),
+    /// The target has been up.
+    Seen,
+}
+
+/// Which targets had been up before a reload or a restart.
+#[derive(Debug, Default)]
+pub(super) struct UpHistory<'k> {
+    by_key: HashMap<&'k TargetKey, bool>,
+    /// Whether each address had been up under all of its health checks.
+    by_address: HashMap<IpAddr, bool>,
+}
+
+impl<'k> UpHistory<'k> {
+    /// Indexes the previous probe targets (each an address under one health check), each given with whether
+    /// it had ever been up.
+    pub(super) fn new(targets: impl Iterator<Item = (&'k TargetKey, bool)>) -> UpHistory<'k> {
+        let mut history = UpHistory::default();
+        for (key, has_been_up) in targets {
+            history.by_key.insert(key, has_been_up);
+            *history.by_address.entry(key.address).or_insert(true) &= has_been_up;
+        }
+        history
+    }
+
+    /// Returns whether the address in `key` had been up under the health check of that name or, if the check
+    /// is new, under all earlier checks. Returns `None` if the address is new.
+    pub(super) fn has_been_up(&self, key: &TargetKey) -> Option<bool> {
+        self.by_key.get(key).or_else(|| self.by_address.get(&key.address)).copied()
+    }
+}
+
+impl FirstSuccess {
+    /// Returns the state of a probed address that, according to `has_been_up`, has or has not passed its
+    /// health check in the past.
+    pub(super) fn from_history(has_been_up: bool) -> FirstSuccess {
+        if has_been_up { FirstSuccess::Seen } else { FirstSuccess::Pending }
+    }
+
+    /// Returns whether this nameserver or another one has ever seen the probed address pass its health check.
+    pub(super) fn has_been_up(self) -> bool {
+        self != FirstSuccess::Pending
+    }
+}
