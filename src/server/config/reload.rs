@@ -42,6 +42,7 @@ use crate::transfers::zone_export::{SerialStore, build_zone_versions};
 use steerdns_config::diagnostic::render;
 use steerdns_config::diagnostic::{Diagnostic, Severity};
 use steerdns_config::server::ServerConfig;
+use steerdns_core::authority::impact::drained_nodes::RotationState;
 use steerdns_core::authority::impact::removals::format_names_with_verb;
 use steerdns_core::authority::plan::Plan;
 use steerdns_core::authority::publisher::{Publisher, PublisherEvent};
@@ -171,8 +172,12 @@ impl ConfigReloader {
                 load_result.result =
                     load_result.result.and_then(|loaded| check_probe_limits(loaded, &current.dynamic));
                 if let Ok(loaded) = &load_result.result {
-                    removal_check =
-                        RemovalCheck::evaluate(&baseline, &loaded.plan, || Arc::clone(&current.dynamic));
+                    removal_check = RemovalCheck::evaluate(
+                        &baseline,
+                        &loaded.plan,
+                        || Arc::clone(&current.dynamic),
+                        || RotationState::from_snapshot(&current),
+                    );
                     if needs_confirmation
                         && let Err(errors) =
                             removal_check.require_confirmation(&baseline, &config, unix_now())

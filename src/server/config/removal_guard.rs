@@ -7,18 +7,21 @@
 //!     many removals: the baseline stays, and an alert fires until the services return or an operator accepts the removals
 //!                    with `losses = "hold"`: the configuration is rejected until then
 //! ```
+#![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant, SystemTime};
 
 use crate::publishing::requests::OperatorConfirmation;
 use crate::state_writer::StateWriter;
 use steerdns_config::diagnostic::Diagnostic;
 use steerdns_config::server::{RemovalPolicy, ServerConfig};
 use steerdns_core::authority::dynamic::DynamicZones;
+use steerdns_core::authority::impact::drained_nodes::RotationState;
 use steerdns_core::authority::impact::removals::{RemovalBaseline, RemovalReport};
 use steerdns_core::authority::plan::Plan;
+use steerdns_core::health::overrides::OverrideStore;
 use steerdns_core::observability::alert::large_removal::{CONFIRM_COMMAND, LargeRemoval};
 use steerdns_io::load::LoadedConfig;
 use steerdns_io::state::{self, REMOVAL_BASELINE_FILE, StoredRemovalBaseline};
@@ -34,25 +37,33 @@ pub(crate) struct RemovalCheck {
 
 impl RemovalCheck {
     /// Finds the services, addresses and records that `loaded` removes from `baseline`, the last accepted
-    /// configuration. Like [`RemovalCheck::evaluate`], but reads the dynamic records from the state
-    /// directory.
+    /// configuration. Like [`RemovalCheck::evaluate`], but reads the dynamic records and the operator
+    /// overrides from the state directory.
     pub(crate) fn evaluate_at_startup(
         baseline: &StoredRemovalBaseline,
         loaded: &LoadedConfig,
     ) -> RemovalCheck {
-        RemovalCheck::evaluate(baseline, &loaded.plan, || Arc::new(read_stored_records(&loaded.server.state)))
+        let state_dir = &loaded.server.state;
+        let records = || Arc::new(read_stored_records(state_dir));
+        RemovalCheck::evaluate(baseline, &loaded.plan, records, || read_stored_rotation(state_dir))
     }
 
     /// Finds the services, addresses and records that the new compiled configuration `plan` would stop
     /// serving, compared with `baseline`, the last accepted configuration. Calls `records` to read the
-    /// dynamic records only if `plan` changes which of them a zone serves.
+    /// dynamic records only if `plan` changes which of them a zone serves. Calls `rotation` to find the nodes
+    /// that are out of rotation only if the change would otherwise be destructive.
     pub(crate) fn evaluate(
         baseline: &StoredRemovalBaseline,
         plan: &Plan,
         records: impl FnOnce() -> Arc<DynamicZones>,
+        rotation: impl FnOnce() -> RotationState,
     ) -> RemovalCheck {
         let served = RemovalBaseline::from_plan(plan);
         let mut removals = baseline.baseline.find_removals(&served, plan);
+        if removals.destructive_summary().is_some() {
+            removals =
+                baseline.baseline.without_drained_nodes(plan, &rotation()).find_removals(&served, plan);
+        }
         if baseline.baseline.has_changed_dynamic_filters(&served) {
             baseline.baseline.add_dynamic_removals(&served, plan, &records(), &mut removals);
         }
@@ -168,6 +179,15 @@ pub(crate) fn check_probe_limits(
 /// Reads the dynamic records from the state directory, independent of any configuration.
 pub(crate) fn read_stored_records(state_dir: &Path) -> DynamicZones {
     DynamicZones::from_journal(&state::read_journal(state_dir).journal, &Plan::default())
+}
+
+/// Reads from the state directory which operator overrides, such as drains, are in effect. Errors are ignored
+/// here, because they are reported when the overrides are restored.
+fn read_stored_rotation(state_dir: &Path) -> RotationState {
+    let (now, mut overrides) = (Instant::now(), OverrideStore::default());
+    overrides.restore(state::read_overrides(state_dir, SystemTime::now(), now).0, now);
+    overrides.advance_time(now, &mut Vec::new());
+    RotationState::from_overrides(overrides.active_overrides().cloned().collect())
 }
 
 /// Reads the previous run's record of what it served, against which a new configuration is checked for mass

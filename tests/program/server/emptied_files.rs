@@ -169,6 +169,35 @@ fn with_hold_a_truncated_cluster_list_and_an_override_of_all_nodes_need_confirma
 }
 
 #[test]
+fn with_hold_drained_nodes_are_removed_without_confirmation_by_a_reload_and_by_a_restart() {
+    let all_nodes = ["sin-1", "sin-2", "sin-3", "sin-4"];
+    let fixture = ServerFixture::new();
+    let write_nodes =
+        |nodes: &[&str]| fixture.write_file("zones/clusters.toml", &fixture.clusters_toml(nodes, ""));
+    fixture.write_file("steerdns.toml", &format!("{SERVER_TOML}[reload]\nlosses = \"hold\"\n"));
+    write_nodes(&all_nodes);
+    let server = fixture.start_warm_server();
+    write_nodes(&all_nodes[..1]);
+    assert_eq!(server.run_cli(&["reload"]).status.code(), Some(1), "the nodes are in service");
+    for node in &all_nodes[1..] {
+        assert!(server.run_cli(&["drain", node, "--why", "the event is over"]).status.success());
+    }
+    for nodes in [&all_nodes[..1], &all_nodes[..]] {
+        write_nodes(nodes);
+        let reload = server.run_cli(&["reload"]);
+        assert!(reload.status.success(), "{}", combined_output(&reload));
+    }
+    wait_until("the nodes are saved", || {
+        fs::read_to_string(fixture.path("state/offer.json")).is_ok_and(|text| text.contains("sin-4"))
+    });
+    server.stop();
+    write_nodes(&all_nodes[..1]);
+    let status = fetch_status(&fixture.start_server());
+    let sin = status["clusters"].as_array().unwrap().iter().find(|cluster| cluster["cluster"] == "sin");
+    assert_eq!(sin.unwrap()["nodes"].as_array().unwrap().len(), 1, "{status}");
+}
+
+#[test]
 fn a_commit_that_empties_a_file_is_rejected_and_one_that_removes_it_can_be_rolled_back() {
     let (fixture, repository) = git_sync::git_fixture();
     let first = git_sync::commit_marker(&fixture, &repository, "one");

@@ -15,6 +15,7 @@
 //! text              formats an impact report as text and Markdown
 //! change            the effect of a configuration change: compares two plans
 //! removals          what a configuration change removes; fast enough for every reload
+//! drained_nodes     which removed nodes were already out of rotation
 //!
 //! client_locations  the country and grid cell of each address
 //! coverage_map      which cluster serves which part of the world, from client locations and a snapshot
@@ -31,6 +32,7 @@ pub mod client_weights;
 pub mod clients;
 pub mod coverage_map;
 pub mod displaced;
+pub mod drained_nodes;
 pub mod estimate;
 mod flow;
 pub(crate) mod last_resort;

@@ -15,6 +15,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::drained_nodes::{BaselineNodes, RotationState, count_addresses, summarize_nodes};
 use crate::authority::dynamic::DynamicZones;
 use crate::authority::dynamic::zone::DynamicZone;
 use crate::authority::plan::Plan;
@@ -39,6 +40,9 @@ pub struct RemovalBaseline {
     pub services: BTreeMap<Arc<str>, BTreeSet<Arc<str>>>,
     /// The clusters that services use, with their IPv4 and IPv6 address counts. Hostnames count as addresses.
     pub clusters: BTreeMap<Arc<str>, [usize; 2]>,
+    /// The configured nodes of those clusters.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    nodes: BTreeMap<Arc<str>, BaselineNodes>,
     /// Which records each dynamic zone serves.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub dynamic: BTreeMap<Arc<str>, DynamicFilter>,
@@ -120,12 +124,36 @@ impl RemovalBaseline {
                 None => cluster.members(family).count(),
             };
             baseline.clusters.insert(Arc::clone(&cluster.key), IpFamily::ALL.map(count));
+            baseline.nodes.insert(Arc::clone(&cluster.key), summarize_nodes(cluster));
         }
         for served in &plan.served_zones {
             let Some(dynamic) = &served.dynamic else { continue };
             let clusters = dynamic.clusters.iter().map(|cluster| Arc::clone(&cluster.key)).collect();
             let networks = dynamic.networks.iter().map(ToString::to_string).collect();
             baseline.dynamic.insert(served.origin.to_string().into(), DynamicFilter { clusters, networks });
+        }
+        baseline
+    }
+
+    /// Returns this summary of the old configuration without the addresses that can be removed safely,
+    /// because operators have drained them or forced them down according to `rotation`. That applies to each
+    /// cluster that keeps at least half of its other addresses in the new configuration `plan`.
+    pub fn without_drained_nodes(&self, plan: &Plan, rotation: &RotationState) -> RemovalBaseline {
+        let mut baseline = self.clone();
+        for cluster in &plan.inventory.clusters {
+            let (Some(nodes), Some(counts)) =
+                (self.nodes.get(&cluster.key), baseline.clusters.get_mut(&cluster.key))
+            else {
+                continue;
+            };
+            for (family, count) in IpFamily::ALL.into_iter().zip(counts) {
+                // The counts differ if the cluster had addresses other than those of configured nodes.
+                if *count == count_addresses(nodes, family)
+                    && rotation.keeps_most_in_service(cluster, nodes, family)
+                {
+                    *count = 0;
+                }
+            }
         }
         baseline
     }
@@ -303,7 +331,7 @@ mod tests {
         RemovalBaseline {
             services: BTreeMap::from([("x.test.".into(), services)]),
             clusters: clusters.iter().map(|(key, nodes)| (Arc::from(*key), [*nodes, 0])).collect(),
-            dynamic: BTreeMap::new(),
+            ..RemovalBaseline::default()
         }
     }
 
