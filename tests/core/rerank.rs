@@ -489,6 +489,70 @@ fn partly_down_or_draining_node_counts_with_its_remaining_capacity() {
     assert!(cluster_balance(&sim, "sin").capacity < 1.0);
 }
 
+/// Returns a configuration in which `capacity_line` sets the capacity of sin, which has `count` nodes.
+fn config_with_sin_nodes(capacity_line: &str, count: u8) -> MemoryFiles {
+    let nodes: Vec<String> = (1..=count).map(|n| format!("node.sin-{n} = [\"203.0.113.{n}\"]")).collect();
+    let sin = format!("{capacity_line}\n{}", nodes.join("\n"));
+    config_files_with_clusters(
+        &CLUSTERS.replace("capacity = 100\nnode.sin-1 = [\"192.0.2.11\"]", &sin),
+        "",
+        "",
+    )
+}
+
+#[test]
+fn booting_nodes_change_no_capacity_and_move_no_clients() {
+    // The capacity of two nodes and of ten, and the expected capacity with three of the ten up.
+    let cases = [
+        ("capacity = 100", "capacity = 100", 100.0),
+        ("capacity = 100", "capacity = 500", 150.0),
+        ("capacity_per_node = 50", "capacity_per_node = 50", 150.0),
+    ];
+    for (before, after, with_three) in cases {
+        let (mut sim, mut reranker) = (start_all_up(&config_with_sin_nodes(before, 2)), Reranker::default());
+        let assert_capacity = |sim: &mut SimServer, reranker: &mut Reranker, expected: f64| {
+            rerank_with_loads(sim, reranker, [0.7, 0.2, 0.2, 0.2], 1);
+            let balance = cluster_balance(sim, "sin");
+            assert!((balance.capacity - expected).abs() < 0.01, "{after}: {balance:?}");
+        };
+        assert_capacity(&mut sim, &mut reranker, 100.0);
+        sim.reload(&config_with_sin_nodes(after, 10)).unwrap();
+        let added = sim.select_targets("sin", None).split_off(2);
+        added.iter().for_each(|target| sim.bring_down(target));
+        rerank_with_loads(&mut sim, &mut reranker, [0.7, 0.2, 0.2, 0.2], 20);
+        assert_capacity(&mut sim, &mut reranker, 100.0);
+        assert_eq!(count_by_cluster(&sim, 0), all_clients_at("sin"), "{after}");
+
+        sim.bring_up(&added[0]);
+        assert_capacity(&mut sim, &mut reranker, with_three);
+        sim.bring_down(&added[0]);
+        assert_capacity(&mut sim, &mut reranker, with_three * 2.0 / 3.0);
+    }
+}
+
+#[test]
+fn restart_distinguishes_booting_nodes_from_failed_ones() {
+    let mut sim = start_all_up(&config_with_sin_nodes("capacity = 100", 2));
+    sim.reload(&config_with_sin_nodes("capacity = 100", 10)).unwrap();
+    sim.select_targets("sin", None)[1..].iter().for_each(|target| sim.bring_down(target));
+    let mut restarted = sim.restart_after(Duration::from_secs(5));
+    rerank_with_loads(&mut restarted, &mut Reranker::default(), [0.2; 4], 1);
+    assert_eq!(cluster_balance(&restarted, "sin").capacity, 50.0, "one of the two nodes that had been up");
+}
+
+#[test]
+fn capacity_per_node_conflicts_with_capacity_and_counts_toward_a_cdn() {
+    let error = config_with_sin_nodes("capacity = 100\ncapacity_per_node = 50", 2).load().err().unwrap();
+    assert!(error.contains("both `capacity` and `capacity_per_node`"), "{error}");
+    let mut files = config_with_sin_nodes("capacity_per_node = 50", 4);
+    files.append(
+        "zones/clusters.toml",
+        "[cluster.cdn]\ntarget = \"live.cdn.example.net.\"\ncheck = \"edge\"\n",
+    );
+    let plan = files.load().unwrap().plan;
+    assert_eq!(plan.inventory.cluster(plan.inventory.find_id("cdn").unwrap()).capacity, Some(500));
+}
+
 #[test]
 fn capacity_during_slow_start_is_proportional_to_open_slots() {
     let clusters = CLUSTERS.replace("node.jkt-1 =", "ramp = \"640s\"\nnode.jkt-1 =");

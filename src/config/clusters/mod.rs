@@ -68,6 +68,8 @@ pub struct RawCluster {
     pub region: Option<Arc<str>>,
     /// The capacity, in the unit that all clusters share.
     pub capacity: Option<u64>,
+    /// The capacity of each node, which replaces `capacity`.
+    pub capacity_per_node: Option<u64>,
     /// The default check, for services that do not set one.
     pub check: Option<SpannedValue<Arc<str>>>,
     /// How many nodes must be up for the cluster to be up, counted per address family.
@@ -172,7 +174,22 @@ fn parse_cluster_table(
     // A missing location has already been reported; use a placeholder.
     let location = if target.is_some() { location } else { location.or(GeoPoint::new(0.0, 0.0)) };
     let region = table.take("region").and_then(|value| value.parse_label(diagnostics));
+    let has_capacity = table.peek("capacity").is_some();
     let capacity = table.take("capacity").and_then(|value| value.parse_integer(diagnostics));
+    let capacity_per_node = table.take("capacity_per_node").and_then(|value| {
+        let (message, hint) = match (has_capacity, &target) {
+            (false, None) => return value.parse_integer(diagnostics),
+            (true, _) => (
+                "a cluster cannot have both `capacity` and `capacity_per_node`",
+                "remove one of the two keys",
+            ),
+            (false, Some(_)) => {
+                ("a cluster with a `target` cannot have `capacity_per_node`", "set `capacity` instead")
+            }
+        };
+        diagnostics.push(Diagnostic::error(value.key_span.clone(), message).with_hint(hint));
+        None
+    });
     let check = table.take("check").and_then(|value| value.parse_reference(diagnostics));
     let min_nodes_span = table.peek("min_nodes").map_or_else(|| table.span().clone(), |value| value.span);
     let min_nodes =
@@ -232,6 +249,7 @@ fn parse_cluster_table(
         target: name,
         region: region.map(|region| region.value),
         capacity,
+        capacity_per_node,
         check,
         min_nodes,
         slow_start,

@@ -80,6 +80,13 @@ static CLUSTER: TableSchema = TableSchema::new(&[
          balancing requires a capacity on every cluster that has nodes.",
     ),
     optional_key(
+        "capacity_per_node",
+        Integer(1, 1_000_000_000_000),
+        "",
+        "Capacity of each node, in the same unit as `capacity`. Set this instead of `capacity` if the number \
+         of nodes changes. The cluster's capacity then follows the number of nodes that are up.",
+    ),
+    optional_key(
         "check",
         Text("check", "ingest"),
         "",

@@ -222,8 +222,7 @@ fn check_no_child_zones(config: &ParsedConfig, diagnostics: &mut Vec<Diagnostic>
 pub(super) fn add_dynamic_clusters(parts: &mut PlanInput, diagnostics: &mut Vec<Diagnostic>) -> Option<()> {
     let PlanInput { zones, inventory, policies, checks, .. } = parts;
     // The load of dynamic names is unknown, so use the capacity of all other clusters combined, as for a CDN.
-    let capacity =
-        inventory.clusters.iter().filter_map(|cluster| cluster.capacity).reduce(u64::saturating_add);
+    let capacity = inventory.clusters.iter().filter_map(Cluster::max_capacity).reduce(u64::saturating_add);
     for zone in zones {
         let Some(dynamic) = &mut zone.dynamic else { continue };
         let placeholder = placeholder_node(dynamic);
@@ -295,7 +294,8 @@ fn add_writer_cluster(
 ) -> Option<ClusterId> {
     let base = inventory.cluster(id);
     let (nodes, writer) = (vec![placeholder.clone()], Some(Arc::clone(&base.key)));
-    let cluster = Cluster { nodes, writer, capacity, discovery: None, ..base.clone() };
+    let cluster =
+        Cluster { nodes, writer, capacity, capacity_per_node: None, discovery: None, ..base.clone() };
     if base.nodes.is_empty() {
         inventory.clusters[usize::from(id.0)] = cluster;
         return Some(id);

@@ -298,7 +298,7 @@ fn resolve_balance_config(file: &ClustersConfig, diagnostics: &mut Vec<Diagnosti
         .iter()
         .filter(|cluster| cluster.target.is_none() && cluster.missing_node_errors.is_none());
     let (with_capacity, without_capacity): (Vec<_>, Vec<_>) =
-        with_nodes.partition(|cluster| cluster.capacity.is_some());
+        with_nodes.partition(|cluster| cluster.capacity.is_some() || cluster.capacity_per_node.is_some());
     if file.balance.is_disabled {
         return None;
     }
@@ -358,17 +358,14 @@ fn build_inventory(
     diagnostics: &mut Vec<Diagnostic>,
 ) -> Inventory {
     let mut clusters = Vec::new();
-    // By default, a CDN has the capacity of all other clusters combined.
-    let total_capacity =
-        file.clusters.iter().filter_map(|cluster| cluster.capacity).reduce(u64::saturating_add);
     for raw in &file.clusters {
         clusters.push(Cluster {
             key: raw.key.value.clone(),
             location: raw.location,
             target: raw.target.clone(),
             region: raw.region.clone(),
-            capacity: raw.capacity.or_else(|| raw.target.as_ref().and(total_capacity)),
-            capacity_per_node: None,
+            capacity: raw.capacity,
+            capacity_per_node: raw.capacity_per_node,
             check: raw.check.as_ref().and_then(|check| key_index.resolve_check(check, diagnostics)),
             min_nodes: raw.min_nodes.value,
             slow_start: raw.slow_start,
@@ -378,6 +375,11 @@ fn build_inventory(
             discovery: None,
             writer: None,
         });
+    }
+    // By default, a CDN has the capacity of all other clusters combined.
+    let total_capacity = clusters.iter().filter_map(Cluster::max_capacity).reduce(u64::saturating_add);
+    for cdn in clusters.iter_mut().filter(|cluster| cluster.target.is_some()) {
+        cdn.capacity = cdn.capacity.or(total_capacity);
     }
     Inventory { clusters }
 }

@@ -10,7 +10,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use self::capacity::{aggregate_load_reports, compute_availability};
+use self::capacity::{CapacityTracker, ClusterAvailability, aggregate_load_reports};
 use self::remap::PlanRemap;
 pub(crate) use self::remap::remap_reranking;
 use crate::authority::plan::{Plan, ServiceGroup};
@@ -35,6 +35,9 @@ pub struct Reranker {
     plan: Arc<Plan>,
     balancer: Option<LoadBalancer>,
     last_step: Option<Instant>,
+    capacity_tracker: CapacityTracker,
+    /// The full capacity of each cluster in the last step.
+    nominal_capacities: Vec<Option<f64>>,
     /// The penalty of each cluster, by group.
     penalties: Vec<Vec<PathPenalty>>,
     /// In a fleet, the penalties for the clients of each vantage region, indexed by region, group and
@@ -98,7 +101,15 @@ impl Reranker {
         measurements: &RerankMeasurements,
         now: Instant,
     ) -> RankAdjustments {
-        if !Arc::ptr_eq(&self.plan, &snapshot.plan) {
+        let availability = match snapshot.plan.balance {
+            Some(_) => self.capacity_tracker.compute_availability(snapshot),
+            None => Vec::new(),
+        };
+        let capacities: Vec<_> = availability.iter().map(|cluster| cluster.nominal_capacity).collect();
+        // The balancer derives its assumed demand from the capacities, so a cluster that grows with
+        // `capacity_per_node` is handled like a reload that raises `capacity`.
+        if !Arc::ptr_eq(&self.plan, &snapshot.plan) || capacities != self.nominal_capacities {
+            self.nominal_capacities = capacities;
             self.switch_plan(&snapshot.plan);
         }
         let plan = Arc::clone(&self.plan);
@@ -140,7 +151,7 @@ impl Reranker {
                 policy_map.lists.iter().zip(0..).map(penalize).collect()
             })
             .collect();
-        let summary = self.balance_load(snapshot, &lists, &measurements.loads, now);
+        let summary = self.balance_load(snapshot, &availability, &lists, &measurements.loads, now);
         let groups = self.build_reranked_groups(&plan, lists);
         if reranking.penalties.iter().all(is_all_zero) {
             reranking.penalties = Vec::new();
@@ -173,9 +184,15 @@ impl Reranker {
             self.balancer = plan.balance.map(LoadBalancer::new);
             let restored = std::mem::take(&mut self.restored_demand);
             if let Some(balancer) = self.balancer.as_mut().filter(|_| !restored.is_empty()) {
-                let clusters = plan.inventory.clusters.iter();
-                balancer
-                    .restore_demand(clusters.map(|cluster| restored.get(&cluster.key).copied()).collect());
+                // The saved demand is relative to the capacity of all nodes, including those that are
+                // booting.
+                let rescale = |(cluster, nominal): (&Cluster, &Option<f64>)| {
+                    let learned = *restored.get(&cluster.key)?;
+                    let scale = cluster.total_capacity()? as f64 / (*nominal)?;
+                    Some(LearnedDemand { demand: learned.demand * scale, ..learned })
+                };
+                let clusters = plan.inventory.clusters.iter().zip(&self.nominal_capacities);
+                balancer.restore_demand(clusters.map(rescale).collect());
             }
         }
         self.weights = weights;
@@ -184,18 +201,18 @@ impl Reranker {
 
     /// Advances the load balancer, which distributes clients across clusters by capacity, using the nodes'
     /// reported `loads`. `penalized` holds each service group's cluster preference lists, reordered for path
-    /// quality. Returns `None` if load balancing is disabled.
+    /// quality, and `availability` each cluster's capacity. Returns `None` if load balancing is disabled.
     fn balance_load(
         &mut self,
         snapshot: &Snapshot,
+        availability: &[ClusterAvailability],
         penalized: &[Vec<PenalizedList>],
         loads: &[ReportedLoad],
         now: Instant,
     ) -> Option<BalanceSummary> {
         let plan = &*self.plan;
         let balancer = self.balancer.as_mut()?;
-        let availability = compute_availability(snapshot);
-        let reports = aggregate_load_reports(plan, &availability, loads, plan.balance?.report_expiry, now);
+        let reports = aggregate_load_reports(plan, availability, loads, plan.balance?.report_expiry, now);
         let open_slots: Vec<Vec<u64>> = snapshot
             .pools
             .iter()
@@ -207,15 +224,12 @@ impl Reranker {
                 pools.pools.iter().map(open).collect()
             })
             .collect();
-        let clusters: Vec<ClusterCapacity<'_>> = plan
-            .inventory
-            .clusters
+        let clusters: Vec<ClusterCapacity<'_>> = open_slots
             .iter()
-            .zip(&open_slots)
             .zip(availability.iter().zip(reports))
-            .map(|((cluster, open), (availability, report))| {
+            .map(|(open, (availability, report))| {
                 Some(
-                    ClusterCapacity::new(cluster.capacity? as f64, open, report)?
+                    ClusterCapacity::new(availability.nominal_capacity?, open, report)?
                         .with_available_fraction(availability.share),
                 )
             })
@@ -310,7 +324,7 @@ pub fn collect_learned_demand(plan: &Plan, reranking: &RankAdjustments) -> Vec<(
     let clusters = plan.inventory.clusters.iter().zip(&reranking.cluster_balances);
     let reporting = clusters.filter(|(_, share)| share.is_load_known && share.role != BalanceRole::Down);
     let to_entry = |(cluster, share): (&Cluster, &ClusterBalance)| {
-        let demand = share.home_demand / cluster.capacity? as f64;
+        let demand = share.home_demand / cluster.total_capacity()? as f64;
         let is_valid = demand.is_finite() && demand > 0.0;
         is_valid.then(|| (Arc::clone(&cluster.key), LearnedDemand { demand, age: Duration::ZERO }))
     };

@@ -41,8 +41,8 @@ pub struct VerdictTracker {
     /// Whether the target last went down during a drill, while an override kept its node out of rotation, or
     /// while its node was booting.
     is_flap_exempt: bool,
-    /// Whether the target belongs to a node from an inventory that is still booting, so that failed probes are
-    /// expected.
+    /// Whether the target belongs to a node from an inventory that is still booting, so that failed probes
+    /// are expected.
     is_starting: bool,
     /// Whether the target's last failure was attributed to this server's own network.
     is_local_fault: bool,

@@ -240,8 +240,8 @@ impl HealthTable {
         })
     }
 
-    /// Returns whether a probed address belongs to a node from an inventory that is still booting, so that its
-    /// failed probes are not failures.
+    /// Returns whether a probed address belongs to a node from an inventory that is still booting, so that
+    /// its failed probes are not failures.
     pub(crate) fn is_starting(&self, id: TargetId) -> bool {
         self.entry(id).is_starting()
     }
@@ -557,8 +557,8 @@ impl HealthTable {
     /// stored entry must match the target's probed address, port and check kind. If several match, the one
     /// with the same cluster, node, address and check name is preferred.
     ///
-    /// Also restores which targets have ever been up. Without any stored entries, configured nodes are assumed
-    /// to have been.
+    /// Also restores which targets have ever been up. Without any stored entries, configured nodes are
+    /// assumed to have been.
     pub(crate) fn restore_verdicts(&mut self, stored: &[StoredVerdict], now: Instant) {
         let mut by_probe_addr: HashMap<(SocketAddr, &str), Vec<&StoredVerdict>> = HashMap::new();
         for old in stored {

@@ -389,6 +389,28 @@ impl Cluster {
         self.nodes.iter().filter(|node| node.origin == NodeOrigin::Configured)
     }
 
+    /// Returns the load that the cluster can handle when all of its current nodes are up, or `None` if it has
+    /// no capacity. With `capacity_per_node`, an empty cluster counts as one node, and an inventory whose
+    /// list is not available counts as full.
+    pub fn total_capacity(&self) -> Option<u64> {
+        if self.nodes.iter().any(|node| node.origin == NodeOrigin::Placeholder) {
+            return self.max_capacity();
+        }
+        self.capacity_for_nodes(self.nodes.len())
+    }
+
+    /// Returns the load that the cluster can handle when its inventory, if any, lists as many nodes as it
+    /// may. Returns `None` if the cluster has no capacity.
+    pub fn max_capacity(&self) -> Option<u64> {
+        let listed = self.discovery.as_ref().map_or(0, |discovery| discovery.nodes_max);
+        self.capacity_for_nodes(self.configured_nodes().count() + listed)
+    }
+
+    /// Returns the cluster's `capacity`, or else `capacity_per_node` times `count` nodes, but at least one.
+    fn capacity_for_nodes(&self, count: usize) -> Option<u64> {
+        self.capacity.or_else(|| Some(self.capacity_per_node?.saturating_mul(count.max(1) as u64)))
+    }
+
     /// Returns whether any node has an address of `family`.
     pub fn has_family(&self, family: IpFamily) -> bool {
         self.members(family).next().is_some()

@@ -106,7 +106,7 @@ impl ServerStats {
                 region: cluster.region.clone(),
                 place: cluster.location.map(|location| [location.lat(), location.lon()]),
                 target: cluster.target.as_ref().map(ToString::to_string),
-                capacity: cluster.capacity,
+                capacity: cluster.total_capacity(),
                 held_back_s: pools
                     .failback_pending_since()
                     .map(|since| now.saturating_duration_since(since).as_secs()),

@@ -19,7 +19,7 @@ use crate::authority::snapshot::Snapshot;
 use crate::steering::choose::PoolStatus;
 use crate::steering::service::AllDownAction;
 use crate::steering::slots::SLOTS;
-use crate::topology::cluster::{ClusterId, IpFamily};
+use crate::topology::cluster::{Cluster, ClusterId, IpFamily};
 use crate::topology::geo::location_table::LocationTable;
 
 /// How clients are weighted.
@@ -201,7 +201,7 @@ impl<'s> ImpactBaseline<'s> {
         };
         self.cluster_demand =
             spaces.iter().zip(&self.query_rates).map(|(space, rate)| space * rate).collect();
-        let capacities = plan.inventory.clusters.iter().map(|cluster| cluster.capacity);
+        let capacities = plan.inventory.clusters.iter().map(Cluster::total_capacity);
         let ratios = self
             .cluster_demand
             .iter()
@@ -306,7 +306,8 @@ impl<'s> ImpactBaseline<'s> {
             .zip(self.cluster_demand.iter().zip(immediate.iter().zip(&settled)));
         let clusters = clusters.map(|(cluster, (before, (immediate, settled)))| {
             let share = |demand: f64| if total > 0.0 { demand / total } else { 0.0 };
-            let utilization = |demand: f64| Some(demand * self.load_per_demand? / cluster.capacity? as f64);
+            let utilization =
+                |demand: f64| Some(demand * self.load_per_demand? / cluster.total_capacity()? as f64);
             ClusterLoadImpact {
                 cluster: cluster.key.to_string(),
                 share_before: share(*before),
@@ -360,7 +361,8 @@ impl<'s> ImpactBaseline<'s> {
         clear_rounding_errors(&mut immediate, self.cluster_demand.iter().sum());
         let clusters = self.before.plan.inventory.clusters.iter();
         for (cluster, (before, after)) in clusters.zip(self.cluster_demand.iter().zip(&immediate)) {
-            let utilization = |demand: f64| Some(demand * self.load_per_demand? / cluster.capacity? as f64);
+            let utilization =
+                |demand: f64| Some(demand * self.load_per_demand? / cluster.total_capacity()? as f64);
             let after =
                 utilization(*after).filter(|after| causes_overload(utilization(*before), Some(*after)));
             score.overload = after.map_or(score.overload, |after| score.overload.max(after));

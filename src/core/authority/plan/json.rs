@@ -115,7 +115,7 @@ impl Plan {
 
     /// Describes a cluster's settings and nodes.
     fn cluster_to_json(&self, cluster: &Cluster) -> Value {
-        json!({
+        let mut description = json!({
             "cluster": &*cluster.key,
             "region": cluster.region.as_deref(),
             "place": cluster.location.map(|location| [location.lat(), location.lon()]),
@@ -127,7 +127,11 @@ impl Plan {
             "failback": cluster.failback.keyword(),
             "override": cluster.static_override.as_ref().map(override_to_json),
             "nodes": cluster.nodes.iter().map(|node| node_to_json(node, cluster.target.is_none())).collect::<Vec<_>>(),
-        })
+        });
+        if let Some(capacity) = cluster.capacity_per_node {
+            description["capacity_per_node"] = capacity.into();
+        }
+        description
     }
 
     /// Summarizes a client-to-cluster map: its policy, candidate clusters, number of cluster preference lists

@@ -134,7 +134,7 @@ impl SimulatedBalancer {
         let mut snapshot = snapshot.clone();
         let clusters = &snapshot.plan.inventory.clusters;
         let mut capacities: Vec<f64> =
-            clusters.iter().map(|cluster| cluster.capacity.unwrap_or(1) as f64).collect();
+            clusters.iter().map(|cluster| cluster.total_capacity().unwrap_or(1) as f64).collect();
         let mut stable_steps = 0;
         for _ in 0..STEPS_MAX {
             let loads =

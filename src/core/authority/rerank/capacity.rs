@@ -1,76 +1,145 @@
 //! Computes how much of each cluster's capacity is available, and aggregates the load that its nodes report.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crate::authority::plan::Plan;
-use crate::authority::snapshot::{ClusterPools, Snapshot};
+use crate::authority::snapshot::{ClusterPools, PoolSnapshot, Snapshot};
 use crate::health::quality::ReportedLoad;
 use crate::steering::balance::input::{UTILIZATION_MAX, UtilizationReport};
 use crate::steering::slots::SLOTS;
 use crate::topology::cluster::{Cluster, IpFamily};
 
-/// The available fraction of a cluster's capacity.
+/// A cluster's capacity, and the available fraction of it.
 pub(super) struct ClusterAvailability {
     /// The available fraction of each node's capacity, 0 to 1.
     nodes: Vec<f64>,
-    /// The available fraction of the whole cluster, weighted by node weight.
+    /// The cluster's `capacity`, or `capacity_per_node` times the number of nodes that have been up. `None`
+    /// if neither key is set.
+    pub(super) nominal_capacity: Option<f64>,
+    /// The available fraction of `nominal_capacity`.
     pub(super) share: f64,
 }
 
-/// Computes the fraction of each cluster's capacity that is currently in rotation, indexed by cluster ID.
-pub(super) fn compute_availability(snapshot: &Snapshot) -> Vec<ClusterAvailability> {
-    let plan = &*snapshot.plan;
-    // For each cluster, the pool kinds that use it, with their demand.
-    let mut kinds: Vec<Vec<(usize, f64)>> = vec![Vec::new(); plan.inventory.clusters.len()];
-    for group in &plan.groups {
-        for id in &group.candidates {
-            kinds[usize::from(id.0)].push((usize::from(group.kind), group.demand));
-        }
-    }
-    let clusters = plan.inventory.clusters.iter().zip(&snapshot.pools).zip(kinds);
-    clusters.map(|((cluster, pools), kinds)| ClusterAvailability::new(plan, cluster, pools, &kinds)).collect()
+/// Computes the available capacity of clusters, in which nodes that have never been up count neither as
+/// gained nor as lost.
+#[derive(Clone, Debug, Default)]
+pub(super) struct CapacityTracker {
+    /// By cluster key, the part of a fixed `capacity` that was last attributed to nodes that have been up.
+    started_capacities: HashMap<Arc<str>, f64>,
 }
 
-impl ClusterAvailability {
-    /// Computes the fraction of a cluster's capacity that is in rotation, per node and overall, from its
-    /// health state `pools`. A node's health can differ by health check and address family, so this is a mean
-    /// over the combinations that services use, weighted by traffic. `kinds` has the index and client traffic
-    /// of each combination.
-    fn new(
-        plan: &Plan,
-        cluster: &Cluster,
-        pools: &ClusterPools,
-        kinds: &[(usize, f64)],
-    ) -> ClusterAvailability {
-        let node = |index: usize| {
-            // Weight each pool that the node has addresses for. A node that is down in one family still
-            // serves clients of the other.
-            let (mut available, mut total) = (0.0, 0.0);
-            for &(kind, demand) in kinds {
-                let family = plan.pool_kinds[kind].family;
-                if cluster.nodes[index]
-                    .addresses
-                    .iter()
-                    .any(|address| IpFamily::from_address(address.ip) == family)
-                {
-                    let slots = pools.pools.get(kind).and_then(|pool| pool.slots.get(index)).copied();
-                    available += demand * f64::from(slots.unwrap_or(0)) / f64::from(SLOTS);
-                    total += demand;
-                }
+/// Fractions, 0 to 1, of one node's capacity.
+#[derive(Clone, Copy)]
+struct NodeAvailability {
+    /// The fraction that is in rotation.
+    available: f64,
+    /// The fraction that has been up at some time.
+    started: f64,
+}
+
+impl CapacityTracker {
+    /// Computes each cluster's capacity and the fraction of it that is currently in rotation, indexed by
+    /// cluster ID.
+    pub(super) fn compute_availability(&mut self, snapshot: &Snapshot) -> Vec<ClusterAvailability> {
+        let plan = &*snapshot.plan;
+        // For each cluster, the pool kinds that use it, with their demand.
+        let mut kinds: Vec<Vec<(usize, f64)>> = vec![Vec::new(); plan.inventory.clusters.len()];
+        for group in &plan.groups {
+            for id in &group.candidates {
+                kinds[usize::from(id.0)].push((usize::from(group.kind), group.demand));
             }
-            if total > 0.0 { available / total } else { 0.0 }
-        };
-        let nodes: Vec<f64> = (0..cluster.nodes.len()).map(node).collect();
-        let weights = || cluster.nodes.iter().map(|node| f64::from(node.weight));
-        let available: f64 = nodes.iter().zip(weights()).map(|(available, weight)| available * weight).sum();
-        let total: f64 = weights().sum();
-        // A cluster that no pool uses counts with its full configured capacity.
+        }
+        let previous = std::mem::take(&mut self.started_capacities);
+        let mut clusters = Vec::new();
+        for ((cluster, pools), kinds) in plan.inventory.clusters.iter().zip(&snapshot.pools).zip(kinds) {
+            let nodes = compute_node_availability(plan, cluster, pools, &kinds);
+            let mut availability = self.combine_nodes(cluster, &nodes, previous.get(&cluster.key).copied());
+            // A cluster that no pool uses counts with its full configured capacity, and so does one that has
+            // no dynamic addresses yet.
+            if kinds.is_empty() || nodes.is_empty() && cluster.discovery.is_none() {
+                availability.share = 1.0;
+            }
+            clusters.push(availability);
+        }
+        clusters
+    }
+
+    /// Combines the availability of the `nodes` of `cluster`, weighted by node weight. `previous` is the part
+    /// of a fixed `capacity` that the last call attributed to the nodes that have been up.
+    fn combine_nodes(
+        &mut self,
+        cluster: &Cluster,
+        nodes: &[NodeAvailability],
+        previous: Option<f64>,
+    ) -> ClusterAvailability {
+        let [mut available, mut started, mut total] = [0.0_f64; 3];
+        for (node, availability) in cluster.nodes.iter().zip(nodes) {
+            let weight = f64::from(node.weight);
+            available += availability.available * weight;
+            started += availability.started * weight;
+            total += weight;
+        }
+        let mut share = if started > 0.0 { available / started } else { 0.0 };
+        let mut nominal_capacity = cluster.total_capacity().map(|capacity| capacity as f64);
+        if let Some(capacity) = cluster.capacity.map(|capacity| capacity as f64) {
+            // The operator may or may not have raised `capacity` for the nodes that are booting. Either way,
+            // the other nodes keep the capacity that they had.
+            let started_capacity = match started > 0.0 {
+                true => previous.unwrap_or(capacity).max(capacity * (started / total)).min(capacity),
+                false => 0.0,
+            };
+            self.started_capacities.insert(Arc::clone(&cluster.key), started_capacity);
+            share *= started_capacity / capacity;
+        } else if let Some(capacity) = &mut nominal_capacity {
+            // The balancer requires a positive capacity, so a cluster that has not started counts as one
+            // node.
+            let count: f64 = if started > 0.0 { nodes.iter().map(|node| node.started).sum() } else { 1.0 };
+            *capacity = *capacity * count / nodes.len().max(1) as f64;
+        }
         ClusterAvailability {
-            nodes,
-            share: if total > 0.0 && !kinds.is_empty() { available / total } else { 1.0 },
+            nodes: nodes.iter().map(|node| node.available).collect(),
+            nominal_capacity,
+            share,
         }
     }
+}
+
+/// Computes, for each node of a cluster, the fraction of its capacity that is in rotation and the fraction
+/// that has ever been up, from the cluster's health state `pools`. A node's health can differ by health check
+/// and address family, so these are means over the combinations that services use, weighted by traffic.
+/// `kinds` has the index and client traffic of each combination.
+fn compute_node_availability(
+    plan: &Plan,
+    cluster: &Cluster,
+    pools: &ClusterPools,
+    kinds: &[(usize, f64)],
+) -> Vec<NodeAvailability> {
+    // For each node, the demand that it serves, that it has been up for, and that it has addresses for.
+    let mut sums = vec![[0.0_f64; 3]; cluster.nodes.len()];
+    for &(kind, demand) in kinds {
+        let (family, pool) = (plan.pool_kinds[kind].family, pools.pools.get(kind));
+        let has_been_up = pool.filter(|pool| pool.never_up != 0).map(|pool| {
+            PoolSnapshot::slots_per_node(cluster, family, |member| u8::from(pool.never_up >> member & 1 == 0))
+        });
+        for (index, (node, [available, started, total])) in cluster.nodes.iter().zip(&mut sums).enumerate() {
+            // A node that is down in one family still serves clients of the other.
+            if node.addresses.iter().any(|address| IpFamily::from_address(address.ip) == family) {
+                let slots = pool.and_then(|pool| pool.slots.get(index)).copied().unwrap_or(0);
+                *available += demand * f64::from(slots) / f64::from(SLOTS);
+                if slots > 0 || has_been_up.as_ref().is_none_or(|has_been_up| has_been_up[index] > 0) {
+                    *started += demand;
+                }
+                *total += demand;
+            }
+        }
+    }
+    let to_fractions = |[available, started, total]: [f64; 3]| match total > 0.0 {
+        true => NodeAvailability { available: available / total, started: started / total },
+        false => NodeAvailability { available: 0.0, started: 1.0 },
+    };
+    sums.into_iter().map(to_fractions).collect()
 }
 
 /// Aggregates node load reports into one report per cluster, weighted by node weight. Uses the newest report

@@ -138,8 +138,8 @@ pub struct TargetState {
     /// Whether the target stays in rotation despite hold-down or partial failure, because too few other nodes
     /// of its cluster are up.
     pub is_needed: bool,
-    /// Whether the target belongs to a node from an inventory that is still booting, so that its failed probes
-    /// are not failures.
+    /// Whether the target belongs to a node from an inventory that is still booting, so that its failed
+    /// probes are not failures.
     pub is_starting: bool,
     /// This nameserver's vote in a fleet.
     pub vote: TargetVote,

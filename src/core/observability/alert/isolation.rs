@@ -115,7 +115,8 @@ fn detect_isolated_family(snapshot: &Snapshot) -> Option<(String, Instant)> {
 }
 
 /// Iterates over the health state of every probed node address under each of its checks, in all clusters.
-/// Skips nodes from an inventory that are still booting, because their failures say nothing about the network.
+/// Skips nodes from an inventory that are still booting, because their failures say nothing about the
+/// network.
 fn all_targets(snapshot: &Snapshot) -> impl Iterator<Item = &TargetState> {
     snapshot.pools.iter().flat_map(|pools| &pools.targets).filter(|state| !state.is_starting)
 }

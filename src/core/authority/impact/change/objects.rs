@@ -193,6 +193,7 @@ fn describe_clusters(inventory: &Inventory) -> BTreeMap<String, Vec<String>> {
         details.extend(cluster.target.as_ref().map(|target| format!("target {target}")));
         details.extend(cluster.region.as_ref().map(|region| format!("region {region}")));
         details.extend(cluster.capacity.map(|capacity| format!("capacity {capacity}")));
+        details.extend(cluster.capacity_per_node.map(|capacity| format!("capacity_per_node {capacity}")));
         details.extend((cluster.min_nodes > 1).then(|| format!("min_nodes {}", cluster.min_nodes)));
         details.extend((cluster.failback == FailbackMode::Manual).then(|| "failback manual".into()));
         details.extend(
