@@ -1,0 +1,186 @@
+//! Tests nodes from an inventory between being listed and first passing their health check.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use steerdns_core::authority::answer::worker::Worker;
+use steerdns_core::authority::publisher::{Publisher, PublisherEvent};
+use steerdns_core::dns::dynamic::journal::RecordJournal;
+use steerdns_core::health::quorum::{
+    ClusterVotes, Quorum, QuorumPeer, TargetVote, VoteStatus, fingerprint_targets,
+};
+use steerdns_core::health::target::ProbeTarget;
+use steerdns_core::observability::alert::condition::AlertKind;
+use steerdns_core::observability::alert::display_state::{DisplayState, collect_node_states};
+use steerdns_core::observability::alert::evaluate::health_conditions;
+use steerdns_core::topology::node_list::{InventoryEntry, NodeList};
+
+use crate::support::dns_client::TestQuery;
+use crate::support::sim_server::{MemoryFiles, SimServer};
+
+/// Returns a configuration in which clients prefer sin, which has an inventory and `sin_settings`, to fra.
+fn config_files(sin_settings: &str) -> MemoryFiles {
+    let clusters = format!(
+        r#"
+[check.edge]
+kind = "tcp"
+port = 80
+rise = 2
+[cluster.sin]
+place = [1.35, 103.82]
+check = "edge"
+inventory = {{ file = "sin.json", networks = ["192.0.2.0/24"], max = 10 }}
+{sin_settings}
+[cluster.fra]
+place = [50.11, 8.68]
+check = "edge"
+node.fra-1 = ["198.51.100.21"]
+[[policy.main.rule]]
+prefer = ["sin", "fra"]
+"#
+    );
+    let mut files = MemoryFiles::default();
+    files.insert(
+        "steerdns.toml",
+        "listen = [\"127.0.0.1:5300\"]\n[geoip]\ndatabases = [\"countries.mmdb\"]\n",
+    );
+    files.insert("zones/clusters.toml", &clusters);
+    files.insert(
+        "zones/x.test.zone",
+        "$TTL 300\n@ SOA ns1 hostmaster 1 2 3 4 5\n@ NS ns1\nns1 A 203.0.113.53\n",
+    );
+    files.insert("zones/x.test.toml", "[service.play]\npolicy = \"main\"\n");
+    files
+}
+
+/// Starts a server for which fra is up, and sin lists 192.0.2.1 and 192.0.2.2, which both fail their probes.
+/// Also returns the probe targets of those two nodes.
+fn start_with_booting_nodes(sin_settings: &str) -> (SimServer, Vec<ProbeTarget>) {
+    let mut sim = SimServer::start(&config_files(sin_settings)).unwrap();
+    sim.select_targets("fra", None).iter().for_each(|target| sim.bring_up(target));
+    sim.advance(Duration::from_secs(2));
+    let entries = [1, 2].map(|host| InventoryEntry::new(IpAddr::from([192, 0, 2, host]), None));
+    let list = NodeList::from_entries(&sim.snapshot.plan.inventory.clusters[0], &entries).unwrap();
+    sim.handle_event(PublisherEvent::NodesListed("sin".into(), list));
+    let targets: Vec<ProbeTarget> =
+        sim.snapshot.pools[0].targets.iter().map(|state| state.target.clone()).collect();
+    targets.iter().for_each(|target| sim.bring_down(target));
+    (sim, targets)
+}
+
+/// Returns the addresses that the service is answered with.
+fn answered(sim: &SimServer) -> Vec<String> {
+    let answer = TestQuery::new("play.x.test.", "A").resolve(&sim.snapshot, &mut Worker::default(), sim.now);
+    answer.addresses().iter().map(ToString::to_string).collect()
+}
+
+/// Returns the kinds of the active alert conditions about node health.
+fn alert_kinds(sim: &SimServer) -> Vec<AlertKind> {
+    let conditions = health_conditions(&sim.snapshot, sim.now, Duration::from_secs(1_800_000_000)).unwrap();
+    conditions.iter().map(|condition| condition.identity.kind).collect()
+}
+
+/// Returns the states that operators see for the nodes of sin.
+fn sin_states(sim: &SimServer) -> Vec<DisplayState> {
+    collect_node_states(&sim.snapshot).remove(0).states
+}
+
+/// Delivers the votes of one peer on the `targets` of sin.
+fn receive_votes(sim: &mut SimServer, targets: &[ProbeTarget], statuses: [VoteStatus; 2]) {
+    let votes = statuses.map(|status| TargetVote { status, drain_flag: false }).to_vec();
+    let votes = ClusterVotes { targets_fingerprint: fingerprint_targets(targets.iter()), votes };
+    let peer = QuorumPeer {
+        name: "ns2".into(),
+        region: "".into(),
+        cluster_votes: Arc::new([(Arc::from("sin"), Arc::new(votes))].into()),
+        failbacks: Arc::default(),
+    };
+    let quorum = Quorum { name: "ns1".into(), peers: vec![peer], ..Quorum::default() };
+    sim.handle_event(PublisherEvent::QuorumChanged(Arc::new(quorum)));
+}
+
+#[test]
+fn booting_node_is_silent_until_it_rises_and_ordinary_afterward() {
+    let (mut sim, targets) = start_with_booting_nodes("");
+    assert_eq!(answered(&sim), ["198.51.100.21"]);
+    assert_eq!(sin_states(&sim), [DisplayState::Starting; 2]);
+    assert!(alert_kinds(&sim).is_empty());
+
+    sim.bring_up(&targets[0]);
+    assert_eq!(answered(&sim), ["192.0.2.1"]);
+    assert_eq!(DisplayState::from_node_states(&sin_states(&sim)), DisplayState::Up);
+    assert!(alert_kinds(&sim).is_empty());
+
+    sim.bring_down(&targets[0]);
+    assert_eq!(sin_states(&sim), [DisplayState::Down, DisplayState::Starting]);
+    assert_eq!(alert_kinds(&sim).iter().filter(|kind| **kind == AlertKind::NodeDown).count(), 1);
+    assert_eq!(sim.snapshot.pools[0].targets[0].flap_count, 0, "booting was not a failure");
+}
+
+#[test]
+fn booting_node_is_not_served_when_failing_open_unless_it_is_forced_up() {
+    let (mut sim, targets) = start_with_booting_nodes("");
+    sim.select_targets("fra", None).iter().for_each(|target| sim.bring_down(target));
+    assert_eq!(answered(&sim), ["198.51.100.21"]);
+    sim.bring_up(&targets[0]);
+    sim.bring_down(&targets[0]);
+    assert_eq!(answered(&sim), ["192.0.2.1"]);
+    sim.advance(Duration::from_secs(60));
+    sim.apply_override("hold-up", "sin/192-0-2-2", None).unwrap();
+    assert_eq!(answered(&sim), ["192.0.2.2"]);
+}
+
+#[test]
+fn cluster_that_scales_up_from_zero_neither_alerts_nor_awaits_failback() {
+    let (mut sim, targets) = start_with_booting_nodes("min_nodes = 2\nfailback = \"manual\"");
+    sim.bring_up(&targets[0]);
+    assert_eq!(answered(&sim), ["198.51.100.21"]);
+    assert!(alert_kinds(&sim).is_empty());
+    sim.bring_up(&targets[1]);
+    assert!(answered(&sim)[0].starts_with("192.0.2."));
+}
+
+#[test]
+fn first_vote_of_a_peer_starts_a_node_and_local_failures_count_only_after_the_rise_time() {
+    let (mut sim, targets) = start_with_booting_nodes("");
+    let local_votes = |sim: &SimServer| [0, 1].map(|index| sim.snapshot.pools[0].targets[index].vote.status);
+    receive_votes(&mut sim, &targets, [VoteStatus::Abstain; 2]);
+    assert_eq!(sin_states(&sim), [DisplayState::Starting; 2]);
+
+    receive_votes(&mut sim, &targets, [VoteStatus::Up, VoteStatus::Abstain]);
+    assert_eq!(answered(&sim), ["192.0.2.1"]);
+    assert_eq!(local_votes(&sim), [VoteStatus::Abstain; 2]);
+    sim.advance(Duration::from_secs(60));
+    assert_eq!(local_votes(&sim), [VoteStatus::Down, VoteStatus::Abstain]);
+}
+
+#[test]
+fn restart_keeps_which_nodes_have_been_up_even_after_their_verdicts_expire() {
+    let (mut sim, targets) = start_with_booting_nodes("");
+    // Only a peer has seen the first node up.
+    receive_votes(&mut sim, &targets, [VoteStatus::Up, VoteStatus::Abstain]);
+    let plan = Arc::new(config_files("").load().unwrap().plan);
+    for (downtime_secs, expected) in [(5, DisplayState::Down), (3600, DisplayState::Unknown)] {
+        let now = sim.now + Duration::from_secs(downtime_secs);
+        let stored = sim.publisher().health_table().to_stored(now);
+        let memberships = sim.publisher().memberships().clone();
+        let mut restarted =
+            Publisher::with_stored_state(&plan, &RecordJournal::default(), memberships, &stored, now);
+        let snapshot = restarted.publish(now).0.unwrap();
+        assert_eq!(collect_node_states(&snapshot)[0].states, [expected, DisplayState::Starting]);
+    }
+}
+
+#[test]
+fn restart_serves_the_nodes_that_were_serving_before_its_first_probe() {
+    let (mut sim, targets) = start_with_booting_nodes("");
+    sim.bring_up(&targets[0]);
+    let plan = Arc::new(config_files("").load().unwrap().plan);
+    let stored = sim.publisher().health_table().to_stored(sim.now);
+    let memberships = sim.publisher().memberships().clone();
+    let mut restarted =
+        Publisher::with_stored_state(&plan, &RecordJournal::default(), memberships, &stored, sim.now);
+    sim.snapshot = restarted.publish(sim.now).0.unwrap();
+    assert_eq!(answered(&sim), ["192.0.2.1"]);
+}
