@@ -116,7 +116,7 @@ impl Plan {
 
     /// Describes a cluster's settings and nodes.
     fn cluster_to_json(&self, cluster: &Cluster) -> Value {
-        let mut json = json!({
+        let mut description = json!({
             "cluster": &*cluster.key,
             "region": cluster.region.as_deref(),
             "place": cluster.location.map(|location| [location.lat(), location.lon()]),
@@ -130,9 +130,12 @@ impl Plan {
             "nodes": cluster.nodes.iter().map(|node| node_to_json(node, cluster.target.is_none())).collect::<Vec<_>>(),
         });
         if let Some(discovery) = &cluster.discovery {
-            json["inventory"] = discovery_to_json(discovery);
+            description["inventory"] = discovery_to_json(discovery);
         }
-        json
+        if let Some(capacity) = cluster.capacity_per_node {
+            description["capacity_per_node"] = capacity.into();
+        }
+        description
     }
 
     /// Summarizes a client-to-cluster map: its policy, candidate clusters, number of cluster preference lists

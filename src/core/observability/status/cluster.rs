@@ -23,7 +23,7 @@ pub struct ClusterStatus {
     pub place: Option<[f64; 2]>,
     /// The name by which viewers reach the cluster instead of addresses.
     pub target: Option<String>,
-    /// The configured capacity of the cluster.
+    /// The configured capacity of the cluster, or that of all its nodes if it sets `capacity_per_node`.
     pub capacity: Option<u64>,
     /// How many seconds ago the cluster failed, if it has recovered and is waiting for a manual failback.
     pub held_back_s: Option<u64>,
@@ -120,6 +120,17 @@ pub struct TargetStatus {
     pub drain: bool,
     /// A warning reported by the node, or one about its HLS segments.
     pub warning: Option<String>,
+    /// Whether the node comes from an inventory and is still booting. Present only if `true`.
+    #[serde(rename = "starting", skip_serializing_if = "std::ops::Not::not")]
+    pub is_starting: bool,
+}
+
+impl TargetStatus {
+    /// Returns the state that operators see for this address: this nameserver's own health verdict, or
+    /// `starting` while a node from an inventory boots.
+    pub fn display_state(&self) -> DisplayState {
+        if self.is_starting { DisplayState::Starting } else { self.verdict }
+    }
 }
 
 /// Returns whether `text` is empty. Used by `skip_serializing_if`.

@@ -194,6 +194,7 @@ fn describe_clusters(inventory: &Inventory) -> BTreeMap<String, Vec<String>> {
         details.extend(cluster.target.as_ref().map(|target| format!("target {target}")));
         details.extend(cluster.region.as_ref().map(|region| format!("region {region}")));
         details.extend(cluster.capacity.map(|capacity| format!("capacity {capacity}")));
+        details.extend(cluster.capacity_per_node.map(|capacity| format!("capacity_per_node {capacity}")));
         if let Some(discovery) = &cluster.discovery {
             // A path differs between two checkouts of the same configuration.
             details.push(match &discovery.source {
