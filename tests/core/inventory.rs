@@ -152,7 +152,8 @@ fn alert_kinds(sim: &SimServer) -> Vec<AlertKind> {
 
 /// Returns the errors of a configuration that must not load.
 fn load_errors(files: &MemoryFiles) -> String {
-    files.load().err().expect("the configuration is invalid")
+    let Err(errors) = files.load() else { panic!("the configuration is valid") };
+    errors
 }
 
 #[test]

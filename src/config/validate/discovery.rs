@@ -17,9 +17,9 @@ use steerdns_core::topology::discovery::{DiscoverySource, NodeDiscovery};
 /// The key of the first node that stands in for an inventory's nodes.
 const PLACEHOLDER_NODE_KEY: &str = "inventory";
 
-/// Attaches the `inventory` settings to each of the `clusters` that has them, and adds placeholders for the
-/// nodes that will be listed.
-pub(super) fn attach_inventories(
+/// Gives each of the `clusters` that sets `inventory` its token and root certificates, and placeholders for
+/// the nodes that will be listed.
+pub(super) fn complete_inventories(
     config: &ParsedConfig,
     clusters: &mut Inventory,
     diagnostics: &mut Vec<Diagnostic>,

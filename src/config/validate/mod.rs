@@ -128,7 +128,7 @@ pub(crate) fn validate_config(
     dnssec::cap_soa_expire(&mut config, diagnostics);
     let key_index = ids::KeyIndex::new(&config.clusters);
     let mut inventory = build_inventory(&config.clusters, &key_index, diagnostics);
-    discovery::attach_inventories(&config, &mut inventory, diagnostics);
+    discovery::complete_inventories(&config, &mut inventory, diagnostics);
     let checks = checks::resolve_checks(&config, &key_index, diagnostics);
     let balance = resolve_balance_config(&config.clusters, diagnostics);
     let policies = policies::PolicyTable::resolve(&config, &key_index, diagnostics);
@@ -379,7 +379,7 @@ fn build_inventory(
             failback: raw.failback,
             static_override: raw.static_override.clone(),
             nodes: raw.nodes.iter().map(|node| node.node.clone()).collect(),
-            discovery: None,
+            discovery: raw.discovery.as_ref().map(|discovery| Arc::new(discovery.settings.clone())),
             writer: None,
         });
     }

@@ -365,3 +365,25 @@ impl FleetView {
         outliers
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use steerdns_core::topology::cluster::{Cluster, Inventory, Node, NodeOrigin};
+    use steerdns_core::topology::geo::location::GeoPoint;
+
+    #[test]
+    fn config_digest_ignores_the_nodes_from_an_inventory() {
+        let digest = |origins: &[NodeOrigin]| {
+            let nodes = origins.iter().enumerate().map(|(index, origin)| Node {
+                origin: *origin,
+                ..Node::new(&format!("sin-{index}"), Vec::new())
+            });
+            let clusters = vec![Cluster::new("sin", GeoPoint::new(1.35, 103.82).unwrap(), nodes.collect())];
+            config_digest(&Plan { inventory: Inventory { clusters }, ..Plan::default() })
+        };
+        let configured = digest(&[NodeOrigin::Configured]);
+        assert_eq!(configured, digest(&[NodeOrigin::Configured, NodeOrigin::Listed, NodeOrigin::Draining]));
+        assert_ne!(configured, digest(&[NodeOrigin::Configured, NodeOrigin::Configured]));
+    }
+}
