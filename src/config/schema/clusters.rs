@@ -1,6 +1,7 @@
 //! The schema of clusters.toml.
 
 use super::checks;
+use super::inventory::INVENTORY;
 use super::key::ValueType::{AnyOf, Boolean, Duration, Enum, Integer, Map, NonEmptyList, Number, Text};
 use super::key::{TableSchema, ValueType, optional_key, required_key, required_key_unless};
 use super::policies::POLICY;
@@ -80,6 +81,13 @@ static CLUSTER: TableSchema = TableSchema::new(&[
          balancing requires a capacity on every cluster that has nodes.",
     ),
     optional_key(
+        "capacity_per_node",
+        Integer(1, 1_000_000_000_000),
+        "",
+        "Capacity of each node, in the same unit as `capacity`. Set this instead of `capacity` if the number \
+         of nodes changes. The cluster's capacity then follows the number of nodes that are up.",
+    ),
+    optional_key(
         "check",
         Text("check", "ingest"),
         "",
@@ -118,8 +126,15 @@ static CLUSTER: TableSchema = TableSchema::new(&[
         "node",
         Map("sin-1", &AnyOf(&[NonEmptyList(&ADDRESS), ValueType::Table(&NODE)])),
         "",
-        "Nodes in the cluster, keyed by name. Nodes are required unless the cluster has a `target` or \
-         registers its addresses in a dynamic zone.",
+        "Nodes in the cluster, keyed by name. Nodes are required unless the cluster has a `target` or an \
+         `inventory`, or registers its addresses in a dynamic zone.",
+    ),
+    optional_key(
+        "inventory",
+        ValueType::Table(&INVENTORY),
+        "",
+        "External list of the cluster's nodes, which each nameserver fetches periodically. The listed nodes \
+         are added to those in `node`. See [Autoscaling](autoscaling.md).",
     ),
 ]);
 

@@ -127,6 +127,8 @@ pub struct ProbeTarget {
     pub member: u8,
     /// The check.
     pub check: CheckId,
+    /// Whether the node comes from an inventory, and so is not used before its first successful check.
+    pub is_discovered: bool,
     /// The target's key and how it is probed. This part is stable across reloads.
     pub spec: Arc<ProbeSpec>,
 }
@@ -209,7 +211,15 @@ fn build_cluster_targets(
             };
             let probe_addr = address.probe_endpoint(&health_check.key, health_check.port);
             let spec = Arc::new(ProbeSpec { key, probe_addr, check: health_check.clone(), named_host: None });
-            targets.push(ProbeTarget { cluster, node: node_index, member: *member, check, spec });
+            let is_discovered = node.origin.is_discovered();
+            targets.push(ProbeTarget {
+                cluster,
+                node: node_index,
+                member: *member,
+                check,
+                is_discovered,
+                spec,
+            });
             *member += 1;
         }
     }
@@ -232,16 +242,14 @@ mod tests {
     }
 
     fn two_node_inventory() -> Inventory {
-        let node =
-            |key: &str, addresses| Node { key: key.into(), addresses, weight: 1, static_override: None };
         let probed_elsewhere = NodeAddress {
             probe_ip: "10.0.0.12".parse().unwrap(),
             probe_port: Some(9),
             ..make_address("192.0.2.12")
         };
         let nodes = vec![
-            node("sin-1", vec![make_address("192.0.2.11"), make_address("2001:db8::11")]),
-            node("sin-2", vec![probed_elsewhere, make_address("2001:db8::12")]),
+            Node::new("sin-1", vec![make_address("192.0.2.11"), make_address("2001:db8::11")]),
+            Node::new("sin-2", vec![probed_elsewhere, make_address("2001:db8::12")]),
         ];
         let location = GeoPoint::new(1.35, 103.82).unwrap();
         let sin = Cluster::new("sin", location, nodes);

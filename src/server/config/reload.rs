@@ -42,6 +42,7 @@ use crate::transfers::zone_export::{SerialStore, build_zone_versions};
 use steerdns_config::diagnostic::render;
 use steerdns_config::diagnostic::{Diagnostic, Severity};
 use steerdns_config::server::ServerConfig;
+use steerdns_core::authority::impact::drained_nodes::RotationState;
 use steerdns_core::authority::impact::removals::format_names_with_verb;
 use steerdns_core::authority::plan::Plan;
 use steerdns_core::authority::publisher::{Publisher, PublisherEvent};
@@ -171,8 +172,12 @@ impl ConfigReloader {
                 load_result.result =
                     load_result.result.and_then(|loaded| check_probe_limits(loaded, &current.dynamic));
                 if let Ok(loaded) = &load_result.result {
-                    removal_check =
-                        RemovalCheck::evaluate(&baseline, &loaded.plan, || Arc::clone(&current.dynamic));
+                    removal_check = RemovalCheck::evaluate(
+                        &baseline,
+                        &loaded.plan,
+                        || Arc::clone(&current.dynamic),
+                        || RotationState::from_snapshot(&current),
+                    );
                     if needs_confirmation
                         && let Err(errors) =
                             removal_check.require_confirmation(&baseline, &config, unix_now())
@@ -302,9 +307,14 @@ impl ConfigReloader {
         loaded.unusable_files =
             self.context.stats.set_unusable_files(std::mem::take(&mut loaded.unusable_files));
         let (old, new) = (&publisher.plan().inventory, &loaded.plan.inventory);
-        // The configuration never contains the addresses that clusters added dynamically.
+        // The configuration never contains the addresses that clusters added dynamically, or that an
+        // inventory listed.
         let is_dynamic = |target: &NodeSelector| {
-            old.clusters.iter().any(|cluster| cluster.writer.is_some() && target.matches_cluster(cluster))
+            let mut matching = old.clusters.iter().filter(|cluster| target.matches_cluster(cluster));
+            matching.any(|cluster| {
+                cluster.writer.is_some()
+                    || new.find_id(&cluster.key).is_some_and(|id| new.cluster(id).discovery.is_some())
+            })
         };
         let overrides = publisher.overrides().active_overrides().map(|entry| &entry.target);
         let overrides: Vec<Arc<str>> = overrides

@@ -21,6 +21,7 @@ impl Publisher {
     /// match `is_down`.
     pub fn new_simulated(plan: Arc<Plan>, is_down: impl Fn(&ProbeTarget) -> bool, now: Instant) -> Publisher {
         let mut publisher = Publisher::with_dynamic_zones(plan, Arc::default(), &[], now);
+        publisher.health.assume_all_have_been_up();
         for id in publisher.health.target_ids() {
             let verdict = if is_down(publisher.health.target(id)) { Verdict::Down } else { Verdict::Up };
             publisher.health.simulate_verdict(id, verdict, now);
@@ -106,7 +107,7 @@ impl Publisher {
         }
         // Undo in reverse order, because a target may have been forced down twice.
         undo.into_iter().rev().for_each(|undo| health.undo_simulation(undo));
-        let all_down = self.plan.groups.iter().map(|group| is_group_down(group, &pools)).collect();
+        let all_down = self.plan.groups.iter().map(|group| is_group_down(plan, group, &pools)).collect();
         Snapshot {
             plan: Arc::clone(&self.plan),
             commit: self.commit.clone(),
