@@ -1,5 +1,6 @@
 //! All code that touches sockets, disks and other programs. These modules do not import each other, except
-//! for [`clock`], so each can be read on its own.
+//! for [`clock`], so each can be read on its own. The exception is [`inventory`], which reuses the HTTP
+//! client of [`notifier`] and the resolver of [`probe`].
 
 pub mod admin;
 pub mod clock;
@@ -8,6 +9,7 @@ pub mod dnstap;
 pub mod fleet;
 #[cfg(unix)]
 pub mod git;
+pub mod inventory;
 pub mod load;
 pub mod logs;
 pub mod notifier;

@@ -44,6 +44,7 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
         &[
             &["clock"],
             &["admin", "dns_notify", "dnstap", "fleet", "git", "load", "logs", "notifier", "probe", "state"],
+            &["inventory"],
         ],
     ),
     ("server", &[&["backup", "stats"], &[""]]),
@@ -58,8 +59,8 @@ const RESTRICTED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("chitchat", &["io/fleet", "server/fleet"]),
     ("dson", &["core/dns/dynamic"]),
     ("getrandom", &["core/dns/dnssec", "io/probe", "io/state", "server"]),
-    ("hickory_resolver", &["io/probe"]),
-    ("hyper", &["io/admin", "io/notifier", "io/probe", "net"]),
+    ("hickory_resolver", &["io/inventory", "io/probe"]),
+    ("hyper", &["io/admin", "io/inventory", "io/notifier", "io/probe", "net"]),
     ("lettre", &["io/notifier"]),
     ("libc", &["io/probe", "net", "server"]),
     ("maud", &["io/admin"]),
@@ -74,7 +75,7 @@ const RESTRICTED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("saphyr_parser", &["config/import"]),
     ("tar", &["io/load", "server/backup"]),
     ("tracing_subscriber", &["io/logs"]),
-    ("url", &["config/import", "io/probe"]),
+    ("url", &["config/import", "io/inventory", "io/probe"]),
     ("webpki", &["core/base/tls_client", "io/fleet"]),
 ];
 

@@ -17,6 +17,8 @@
 //!
 //! Each setting that cannot be imported gets a diagnostic with its source location and a hint. See
 //! docs/migration.md.
+//!
+//! `target_groups` reads another program's format too, but at run time: the node lists of inventories.
 #![allow(clippy::result_large_err)] // Parsing a file stops at the first error, so there is at most one.
 
 mod answer_differences;
@@ -43,6 +45,7 @@ mod relocated_paths;
 mod route53;
 mod shared_policies;
 mod simplify;
+pub mod target_groups;
 mod terraform;
 mod unsupported;
 mod unsupported_settings;

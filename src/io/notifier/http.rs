@@ -7,10 +7,10 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
-use hyper::Request;
 use hyper::body::Incoming;
 use hyper::client::conn::http1;
 use hyper::header::{CONNECTION, CONTENT_TYPE, HOST, HeaderMap, RETRY_AFTER, USER_AGENT};
+use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, lookup_host};
@@ -94,7 +94,7 @@ fn build_request(
 }
 
 /// Resolves `host` and connects to the first address that accepts the connection.
-pub(super) async fn connect_tcp(host: &str, port: u16) -> Result<TcpStream, DeliveryError> {
+pub(crate) async fn connect_tcp(host: &str, port: u16) -> Result<TcpStream, DeliveryError> {
     let addresses = lookup_host((host, port)).await;
     let addresses = addresses.map_err(|error| {
         DeliveryError::Transient(format!("cannot resolve `{host}`: {}", io_error::describe_error(&error)))
@@ -139,17 +139,29 @@ async fn send_request(
     body_timeout: Duration,
     response: &mut Option<WebhookResponse>,
 ) -> Result<(), DeliveryError> {
-    let mut builder = http1::Builder::new();
-    let handshake = builder.max_buf_size(MAX_HEAD_BYTES).handshake(TokioIo::new(stream)).await;
-    let (mut sender, connection) = handshake.map_err(|error| convert_hyper_error(&error))?;
-    let exchange = async {
-        let (head, body) =
-            sender.send_request(request).await.map_err(|error| convert_hyper_error(&error))?.into_parts();
+    let read_response = move |received: Response<Incoming>| async move {
+        let (head, body) = received.into_parts();
         let retry_after = parse_retry_after(&head.headers, unix_now());
         let response =
             response.insert(WebhookResponse { status: head.status.as_u16(), body: Vec::new(), retry_after });
         let _ = timeout(body_timeout, read_body(body, &mut response.body)).await;
-        Ok(())
+    };
+    exchange(stream, request, read_response).await
+}
+
+/// Sends one HTTP/1.1 request on `stream`, and returns the result of `read_response`, which is called as soon
+/// as the response headers have arrived.
+pub(crate) async fn exchange<Reading: Future>(
+    stream: impl AsyncRead + AsyncWrite + Unpin,
+    request: Request<Full<Bytes>>,
+    read_response: impl FnOnce(Response<Incoming>) -> Reading,
+) -> Result<Reading::Output, DeliveryError> {
+    let mut builder = http1::Builder::new();
+    let handshake = builder.max_buf_size(MAX_HEAD_BYTES).handshake(TokioIo::new(stream)).await;
+    let (mut sender, connection) = handshake.map_err(|error| convert_hyper_error(&error))?;
+    let round_trip = async {
+        let response = sender.send_request(request).await.map_err(|error| convert_hyper_error(&error))?;
+        Ok(read_response(response).await)
     };
     // Drive the connection concurrently. Only the result of the exchange matters.
     let driver = async {
@@ -158,7 +170,7 @@ async fn send_request(
     };
     tokio::select! {
         biased;
-        result = exchange => result,
+        result = round_trip => result,
         never = driver => match never {},
     }
 }
@@ -173,9 +185,9 @@ async fn read_body(mut body: Incoming, buf: &mut Vec<u8>) {
     }
 }
 
-/// Converts a hyper error from sending an alert notification into a transient (retryable) error with a
-/// message for the operator.
-fn convert_hyper_error(error: &hyper::Error) -> DeliveryError {
+/// Converts a hyper error from an HTTP request into a transient (retryable) error with a message for the
+/// operator.
+pub(crate) fn convert_hyper_error(error: &hyper::Error) -> DeliveryError {
     let io = error.source().and_then(|source| source.downcast_ref::<io::Error>());
     DeliveryError::Transient(match io {
         Some(io) => sanitize_line(&io_error::describe_error(io)),

@@ -16,13 +16,13 @@
 mod alertmanager;
 mod chat_bot;
 mod exec;
-mod http;
+pub(crate) mod http;
 mod mail;
 mod rate_limit;
 mod redact;
 mod response;
 mod smtp;
-mod tls;
+pub(crate) mod tls;
 
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard};

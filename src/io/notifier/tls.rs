@@ -1,4 +1,4 @@
-//! Opens TLS connections to notification receivers.
+//! Opens TLS connections to notification receivers and inventories.
 
 use std::sync::Arc;
 
@@ -12,8 +12,8 @@ use steerdns_core::base::io_error;
 use steerdns_core::base::tls_client::{ServerTrust, client_config};
 
 /// Performs the TLS handshake on `stream`, offering `protocols` through ALPN. The certificate must be
-/// currently valid for `host`. The TLS configuration is rebuilt on each call, since notifications are rare.
-pub(super) async fn handshake(
+/// currently valid for `host`. The TLS configuration is rebuilt on each call, since connections are infrequent.
+pub(crate) async fn handshake(
     stream: TcpStream,
     host: &str,
     roots: Option<&[u8]>,

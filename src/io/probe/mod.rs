@@ -47,7 +47,7 @@ mod ice;
 mod icmp;
 pub mod parent_ds;
 mod perfdata;
-mod resolve;
+pub(crate) mod resolve;
 mod rtmp;
 mod rtmp_chunk;
 mod rtmp_play;

@@ -7,10 +7,11 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use hickory_resolver::config::{
-    ConnectionConfig, NameServerConfig, ResolveHosts, ResolverConfig, ResolverOpts,
+    ConnectionConfig, NameServerConfig, ProtocolConfig, ResolveHosts, ResolverConfig, ResolverOpts,
 };
 use hickory_resolver::net::runtime::TokioRuntimeProvider;
 use hickory_resolver::net::{DnsError, NetError};
+use hickory_resolver::system_conf::read_system_conf;
 use hickory_resolver::{Resolver, TokioResolver};
 
 use super::deadline::ProbeDeadline;
@@ -23,6 +24,8 @@ use steerdns_core::health::target::NamedHost;
 const LAYER: &str = "resolve";
 /// Timeout for one query, short enough that a retry fits in a probe.
 const QUERY_TIMEOUT: Duration = Duration::from_millis(800);
+/// Timeout for one query over TCP, including the connection. No probe waits for such a query.
+const TCP_QUERY_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum time to cache a negative answer, whatever the zone specifies, so that a recovered CDN is detected
 /// quickly.
 const MAX_NEGATIVE_TTL: Duration = Duration::from_secs(5);
@@ -147,8 +150,25 @@ fn prefer_routable(ips: Vec<IpAddr>) -> Vec<IpAddr> {
 
 /// Builds a resolver that queries `addresses`, or the system's resolvers if the list is empty.
 pub(super) fn build_resolver(addresses: &[SocketAddr]) -> Result<TokioResolver, NetError> {
-    let mut builder = match addresses.is_empty() {
-        true => Resolver::builder_tokio()?,
+    let (config, options) = resolver_settings(addresses)?;
+    Resolver::builder_with_config(config, TokioRuntimeProvider::default()).with_options(options).build()
+}
+
+/// Builds a resolver that uses only TCP to query `addresses`, or the system's resolvers if the list is empty.
+pub(crate) fn build_tcp_resolver(addresses: &[SocketAddr]) -> Result<TokioResolver, NetError> {
+    let (mut config, mut options) = resolver_settings(addresses)?;
+    for server in &mut config.name_servers {
+        server.connections.retain(|connection| matches!(connection.protocol, ProtocolConfig::Tcp));
+    }
+    options.timeout = TCP_QUERY_TIMEOUT;
+    Resolver::builder_with_config(config, TokioRuntimeProvider::default()).with_options(options).build()
+}
+
+/// Returns the servers and options of a resolver that queries `addresses`, or the system's resolvers if the
+/// list is empty.
+fn resolver_settings(addresses: &[SocketAddr]) -> Result<(ResolverConfig, ResolverOpts), NetError> {
+    let (config, mut options) = match addresses.is_empty() {
+        true => read_system_conf()?,
         false => {
             let server = |address: &SocketAddr| {
                 let connections = [ConnectionConfig::udp(), ConnectionConfig::tcp()].map(|mut connection| {
@@ -158,13 +178,12 @@ pub(super) fn build_resolver(addresses: &[SocketAddr]) -> Result<TokioResolver, 
                 NameServerConfig::new(address.ip(), true, connections.into())
             };
             let config = ResolverConfig::from_parts(None, Vec::new(), addresses.iter().map(server).collect());
-            Resolver::builder_with_config(config, TokioRuntimeProvider::default())
+            (config, ResolverOpts::default())
         }
     };
     // Clients do not see this machine's /etc/hosts.
-    let options: &mut ResolverOpts = builder.options_mut();
     options.use_hosts_file = ResolveHosts::Never;
     (options.timeout, options.attempts) = (QUERY_TIMEOUT, 2);
     options.negative_max_ttl = Some(MAX_NEGATIVE_TTL);
-    builder.build()
+    Ok((config, options))
 }

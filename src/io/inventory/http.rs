@@ -1,0 +1,92 @@
+//! Downloads a list of nodes from an endpoint that implements Prometheus's `http_sd`.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use http_body_util::{BodyExt, Full};
+use hyper::body::Incoming;
+use hyper::{Request, Response, StatusCode};
+use url::{Host, Position, Url};
+
+use super::{MAX_LIST_BYTES, oversized_message};
+use crate::notifier::http::{connect_tcp, convert_hyper_error, exchange};
+use crate::notifier::tls;
+use steerdns_core::topology::discovery::DiscoveryEndpoint;
+
+/// Sends a GET request to an inventory's `endpoint` on a new connection, and returns the response body.
+/// `interval` is the time between two requests, which Prometheus's protocol passes to the endpoint.
+///
+/// Does not follow redirects, which could send the request's credentials to another host.
+///
+/// # Errors
+/// Returns a message that contains neither the URL nor the response body, because both may contain secrets.
+pub(super) async fn download_list(
+    endpoint: &DiscoveryEndpoint,
+    interval: Duration,
+) -> Result<Vec<u8>, String> {
+    let url = Url::parse(&endpoint.url).map_err(|error| format!("invalid URL: {error}"))?;
+    let host = match url.host() {
+        Some(Host::Ipv6(ip)) => ip.to_string(),
+        Some(host) => host.to_string(),
+        None => return Err("invalid URL: the host is missing".into()),
+    };
+    let port = url.port_or_known_default().ok_or("invalid URL: the port is missing")?;
+    let request = build_request(&url, &endpoint.headers, interval)?;
+    let response = async {
+        let stream = connect_tcp(&host, port).await?;
+        if url.scheme() == "https" {
+            let stream = tls::handshake(stream, &host, endpoint.roots.as_deref(), &["http/1.1"]).await?;
+            exchange(stream, request, read_response).await
+        } else {
+            exchange(stream, request, read_response).await
+        }
+    };
+    response.await.map_err(|error| error.to_string())?
+}
+
+/// Builds the GET request for an inventory's `url`. The configured `headers` replace default headers of the
+/// same name. `interval` is the time between two requests.
+fn build_request(
+    url: &Url,
+    headers: &[(String, String)],
+    interval: Duration,
+) -> Result<Request<Full<Bytes>>, String> {
+    let interval_secs = interval.as_secs().to_string();
+    let defaults = [
+        ("host", &url[Position::BeforeHost..Position::AfterPort]),
+        ("connection", "close"),
+        ("accept", "application/json"),
+        ("user-agent", concat!("steerdns/", env!("CARGO_PKG_VERSION"))),
+        ("x-prometheus-refresh-interval-seconds", interval_secs.as_str()),
+    ];
+    let mut request = Request::get(&url[Position::BeforePath..Position::AfterQuery]);
+    for (name, value) in defaults {
+        if !headers.iter().any(|(configured, _)| configured.eq_ignore_ascii_case(name)) {
+            request = request.header(name, value);
+        }
+    }
+    for (name, value) in headers {
+        request = request.header(name, value);
+    }
+    request.body(Full::new(Bytes::new())).map_err(|error| format!("cannot build the request: {error}"))
+}
+
+/// Returns the complete body of an HTTP response, if its status is 200 and the body has at most
+/// [`MAX_LIST_BYTES`] bytes.
+async fn read_response(response: Response<Incoming>) -> Result<Vec<u8>, String> {
+    let status = response.status();
+    if status != StatusCode::OK {
+        let note = if status.is_redirection() { " (redirects are not followed)" } else { "" };
+        return Err(format!("unexpected HTTP status {}{note}", status.as_u16()));
+    }
+    let (mut body, mut bytes) = (response.into_body(), Vec::new());
+    while let Some(frame) = body.frame().await {
+        let frame = frame.map_err(|error| format!("incomplete response: {}", convert_hyper_error(&error)))?;
+        let Some(data) = frame.data_ref() else { continue };
+        if bytes.len() + data.len() > MAX_LIST_BYTES {
+            return Err(oversized_message());
+        }
+        bytes.extend_from_slice(data);
+    }
+    Ok(bytes)
+}

@@ -1,0 +1,64 @@
+//! Fetches the addresses that an external inventory lists for a cluster.
+//!
+//! ```text
+//! fetch_inventory   one fetch, with a time limit
+//!   http              GET, with the connection code of `notifier`   \__ Prometheus's target groups
+//!   file              a local file                                  /
+//!   dns               A and AAAA, or SRV records, with the resolver of `probe`
+//! ```
+
+mod dns;
+mod file;
+mod http;
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use steerdns_config::import::target_groups::{TargetListSyntax, parse_target_groups};
+use steerdns_core::topology::discovery::{DiscoverySource, NodeDiscovery};
+use steerdns_core::topology::node_list::InventoryEntry;
+
+/// The time limit for one fetch, including name resolution and parsing.
+const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
+/// The maximum size of a list, which allows 4 KiB of labels for each address of a full cluster.
+const MAX_LIST_BYTES: usize = 1 << 20;
+
+/// Fetches the addresses that a cluster's external inventory currently lists, without checking them against
+/// its bounds. DNS queries go to `resolvers`, or to the system's resolvers if there are none.
+///
+/// # Errors
+/// Returns a message without secrets if the list is unreachable, oversized or invalid.
+pub async fn fetch_inventory(
+    discovery: &NodeDiscovery,
+    resolvers: &[SocketAddr],
+) -> Result<Vec<InventoryEntry>, String> {
+    let fetch = async {
+        match &discovery.source {
+            DiscoverySource::Url(endpoint) => {
+                parse_list(http::download_list(endpoint, discovery.interval).await?, TargetListSyntax::Json)
+                    .await
+            }
+            DiscoverySource::File(path) => {
+                let is_json =
+                    path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("json"));
+                let syntax = if is_json { TargetListSyntax::Json } else { TargetListSyntax::Yaml };
+                parse_list(file::read_list(path).await?, syntax).await
+            }
+            DiscoverySource::DnsAddresses(name) => dns::list_addresses(name, resolvers).await,
+            DiscoverySource::DnsSrv(name) => dns::list_srv_targets(name, resolvers).await,
+        }
+    };
+    let result = tokio::time::timeout(FETCH_TIMEOUT, fetch).await;
+    result.unwrap_or_else(|_| Err(format!("timed out after {}s", FETCH_TIMEOUT.as_secs())))
+}
+
+/// Parses Prometheus target groups on a blocking thread, so that a large list delays no other task.
+async fn parse_list(bytes: Vec<u8>, syntax: TargetListSyntax) -> Result<Vec<InventoryEntry>, String> {
+    let parsed = tokio::task::spawn_blocking(move || parse_target_groups(&bytes, syntax)).await;
+    parsed.map_err(|error| format!("cannot parse the list: {error}"))?
+}
+
+/// Returns the error message for a list of nodes that exceeds [`MAX_LIST_BYTES`].
+fn oversized_message() -> String {
+    format!("the list is larger than {} MiB", MAX_LIST_BYTES >> 20)
+}
