@@ -23,6 +23,7 @@
 //! | `fleet` | shares overrides, verdicts and alerts with the other nameservers of the zones |
 //! | `alerts` | decides which alerts fire, and sends notifications |
 //! | `eviction` | runs the hooks that disconnect the clients of drained or failed nodes |
+//! | `inventory` | fetches the lists of nodes from the clusters' inventories |
 //! | `admin` | the admin listener, the control socket, the audit log, and the world map |
 //! | `history` | records outages, traffic moves, changes and notifications in the state directory, for reports |
 //! | `stats` | counters and measurements for `/metrics` and `/status` |
@@ -43,6 +44,7 @@ pub mod dynamic_update;
 mod eviction;
 pub mod fleet;
 pub mod history;
+mod inventory;
 mod lifecycle;
 pub mod listeners;
 pub mod process;

@@ -36,6 +36,7 @@ use crate::eviction::supervise_eviction;
 use crate::fleet::{self, FleetHandle};
 use crate::history::HistoryWriter;
 use crate::history::recorder::RecorderHandle;
+use crate::inventory::supervise_inventories;
 use crate::lifecycle::Server;
 use crate::listeners::BoundListeners;
 use crate::listeners::cookie_secret::LocalCookieSecret;
@@ -72,6 +73,7 @@ use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::dns::dynamic::journal::RecordJournal;
 use steerdns_core::health::clock_step::WallClock;
 use steerdns_core::observability::alert::large_removal::LargeRemoval;
+use steerdns_core::topology::membership::Memberships;
 use steerdns_io::admin::backend::SharedBackend;
 use steerdns_io::admin::events::EventKind;
 use steerdns_io::clock::duration_to_millis;
@@ -367,6 +369,7 @@ fn spawn_background_tasks(
         sources,
         config.fleet.is_some(),
     ));
+    control.spawn(supervise_inventories(context.clone()));
     control.spawn(supervise_eviction(context.clone(), fleet.clone(), reloader.alert_inputs.subscribe()));
     let alerting = supervise_alerting(context.clone(), fleet.clone(), reloader.alert_inputs.subscribe());
     [control.spawn(alerting), control.spawn(balancer::run_balancer(context.clone(), fleet.clone()))]
@@ -433,8 +436,8 @@ fn log_load_diagnostics(loaded: &LoadedConfig) -> bool {
 }
 
 /// Creates the publisher, which builds the snapshots that queries are answered from, with the health
-/// verdicts, overrides, failed clusters and dynamic records from the state directory. Also returns a
-/// `WallClock` that detects system clock steps, because restored overrides expire by that clock.
+/// verdicts, overrides, failed clusters, dynamic records and inventory nodes from the state directory. Also
+/// returns a `WallClock` that detects system clock steps, because restored overrides expire by that clock.
 fn restore_publisher(
     plan: Plan,
     journal: &RecordJournal,
@@ -445,8 +448,12 @@ fn restore_publisher(
         tracing::warn!(target: "steerdns::server::start", "{error}");
         Vec::new()
     });
+    let memberships = state::read_memberships(&config.state).unwrap_or_else(|error| {
+        tracing::warn!(target: "steerdns::server::start", "{error}");
+        Memberships::new()
+    });
     let now = Instant::now();
-    let mut publisher = Publisher::with_journal(&Arc::new(plan), journal, &stored, now);
+    let mut publisher = Publisher::with_stored_state(&Arc::new(plan), journal, memberships, &stored, now);
     if config.fleet.is_some() && publisher.plan().has_dynamic_zone() {
         publisher.handle_event(PublisherEvent::CatchingUp(true), now);
     }

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use super::stored_nodes::StoredNodes;
 use crate::cli::{ConfigArgs, print_stdout};
 use steerdns_config::diagnostic::render;
 use steerdns_config::diagnostic::{Diagnostic, Severity};
@@ -185,6 +186,7 @@ fn format_summary(loaded: &LoadedConfig) -> String {
         format_count(targets.count(), "probe target"),
     ];
     let mut lines = vec![counts.join(", ")];
+    lines.extend(StoredNodes::read(&loaded.server.state).describe(plan));
     for database in &loaded.geo_data.databases {
         let metadata = database.info();
         let built = format_rfc3339(Duration::from_secs(metadata.build_epoch));

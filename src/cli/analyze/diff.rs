@@ -11,6 +11,7 @@ use serde_json::json;
 
 use super::git_revision::GitRevision;
 use super::simulation::{SimulatedFailure, SimulationBaseline};
+use super::stored_nodes::StoredNodes;
 use crate::cli::drill::{
     FailureDomain, ImpactFormat, ROUNDING_TOLERANCE, check_moved_limit, fetch_answer_counts, parse_percent,
 };
@@ -98,11 +99,19 @@ impl DiffArgs {
     /// Loads the old and new configuration for `steerdns diff`, prints their differences, and returns the
     /// exit status that the --fail-if options call for.
     fn compare_versions(&self) -> Result<ExitCode, String> {
-        let old = self.load_version(&self.old)?;
-        let new = match &self.new {
+        let mut old = self.load_version(&self.old)?;
+        let mut new = match &self.new {
             Some(new) => self.load_version(new)?,
             None => ConfigVersion::load(&self.config.path(), self.working_copy(), local_file_system())?,
         };
+        // Both versions get the same nodes, so that only the configuration differs.
+        let mut stored = StoredNodes::read(&new.state_dir);
+        if stored.is_empty() && old.state_dir != new.state_dir {
+            stored = StoredNodes::read(&old.state_dir);
+        }
+        stored.print_notes(&new.plan);
+        old.add_stored_nodes(&stored);
+        new.add_stored_nodes(&stored);
         let counts = if self.live {
             Some(fetch_answer_counts(&ControlClient::new(self.config.explicit_path.clone()))?)
         } else {
@@ -273,6 +282,15 @@ impl DiffArgs {
 }
 
 impl ConfigVersion {
+    /// Gives the clusters of this configuration version the nodes that a server last had from their external
+    /// inventories.
+    fn add_stored_nodes(&mut self, stored: &StoredNodes) {
+        if !stored.is_empty() {
+            self.plan = stored.apply_to(&self.plan);
+            self.simulation = SimulationBaseline::new(&self.plan, &[]);
+        }
+    }
+
     /// Returns a message for each DNS name that has expectations (assertions about its answers, from an
     /// `.expect.toml` file) in `old` that this configuration version no longer has.
     fn removed_expectations(&self, old: &ConfigVersion) -> Vec<String> {

@@ -10,6 +10,7 @@ use std::time::Instant;
 use serde_json::Value;
 
 use super::simulation::DEFAULT_PEAK_UTILIZATION;
+use super::stored_nodes::add_stored_nodes;
 use crate::cli::monitor::status::OutputFormat;
 use crate::cli::support::control_client::{ControlClient, ControlError};
 use crate::cli::{encode_query, print_stdout, report_failure};
@@ -113,7 +114,7 @@ impl ExplainArgs {
             loaded.map_err(|diagnostics| {
                 render::render_diagnostics(&diagnostics, render::DiagnosticFormat::Full)
             })?;
-        let mut plan = Arc::new(plan);
+        let mut plan = add_stored_nodes(plan, &server.state);
         // Without dynamic records, a name in a dynamic zone is explained as if every cluster had written it.
         let journal = plan
             .accepts_updates()

@@ -7,3 +7,4 @@ pub(crate) mod git_revision;
 pub(crate) mod learn;
 pub(crate) mod learn_logs;
 pub(crate) mod simulation;
+pub(crate) mod stored_nodes;

@@ -15,6 +15,7 @@ use serde_json::json;
 use self::real::LiveDrillArgs;
 use self::scheduled::{DrillRunOutcome, ScheduledDrillArgs};
 use super::analyze::simulation::{FailureSimulator, SimulationBaseline};
+use super::analyze::stored_nodes::add_stored_nodes;
 use super::monitor::status_text::answer_counts;
 use super::support::control_client::ControlClient;
 use super::{print_stdout, report_failure};
@@ -195,7 +196,7 @@ impl DrillArgs {
         } else {
             DemandModel::AddressSpace
         };
-        let plan = Arc::new(loaded.plan);
+        let plan = add_stored_nodes(loaded.plan, &loaded.server.state);
         let resolve_all = |targets: &[NodeSelector]| -> Result<Vec<NodeSelector>, DrillError> {
             let results = targets.iter().map(|target| resolve_selector(target, &plan.inventory));
             results.collect::<Result<_, _>>().map_err(|error| DrillError::Usage(error.to_string()))

@@ -56,7 +56,7 @@ impl StatusArgs {
 }
 
 /// Formats the text output of `steerdns status`: a summary, then tables of problems, affected nodes, health
-/// overrides, video player statistics and clusters. Omits empty tables.
+/// overrides, video player statistics, inventories and clusters. Omits empty tables.
 fn format_status(status: &status::ServerStatus, use_color: bool) -> String {
     let mut out = format!("{}\n{}\n", status.one_line_summary(), status_text::format_server_line(status));
     if let Some(mode) = &status.udp.xdp {
@@ -76,6 +76,7 @@ fn format_status(status: &status::ServerStatus, use_color: bool) -> String {
         ("nodes with problems or overrides", status_text::problem_node_rows(status)),
         ("overrides", overrides.collect()),
         ("player throughput", status_text::player_rows(status)),
+        ("inventories", status_text::inventory_rows(status)),
         ("clusters", clusters.collect()),
     ] {
         if !rows.is_empty() {

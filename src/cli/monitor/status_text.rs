@@ -12,7 +12,7 @@ use steerdns_core::observability::alert::display_state::DisplayState;
 use steerdns_core::observability::alert::git_sync::short_commit_id;
 use steerdns_core::observability::alert::summary::ActiveProblem;
 use steerdns_core::observability::status::{
-    PlayerReportStatus, ServerStatus, TargetStatus, format_client_count,
+    InventoryStatus, PlayerReportStatus, ServerStatus, TargetStatus, format_client_count,
 };
 use steerdns_io::admin::dashboard::{format_throughput, strip_digits};
 
@@ -50,6 +50,25 @@ pub(crate) fn player_rows(status: &ServerStatus) -> Vec<Vec<String>> {
         vec![row.cluster.to_string(), country, reports, format_throughput(row.bits_per_s)]
     };
     players.iter().take(MAX_ROWS).map(row).collect()
+}
+
+/// Returns a table row for each cluster that gets its nodes from an external inventory: cluster, source, node
+/// counts, and the age of the last valid list.
+pub(crate) fn inventory_rows(status: &ServerStatus) -> Vec<Vec<String>> {
+    let row = |inventory: &InventoryStatus| {
+        let mut counts = format!("{} listed", inventory.listed);
+        for (count, state) in [(inventory.retained, "retained"), (inventory.draining, "draining")] {
+            if count > 0 {
+                counts += &format!(", {count} {state}");
+            }
+        }
+        let age = match inventory.fetched_s_ago {
+            Some(age_secs) => format!("fetched {} ago", format_age(age_secs)),
+            None => "not fetched since startup".to_owned(),
+        };
+        vec![inventory.cluster.to_string(), inventory.source.clone(), counts, age]
+    };
+    truncate_rows(status.inventories.iter().map(row).collect(), "steerdns status --format json")
 }
 
 /// Formats the server's version and uptime, and the age of its configuration.

@@ -5,6 +5,7 @@
 mod cluster;
 mod drain;
 mod drain_tracker;
+mod inventory;
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -17,6 +18,7 @@ pub use self::cluster::{
 };
 pub use self::drain::{DrainProgress, format_client_count};
 pub use self::drain_tracker::{DrainInputs, DrainTracker, SteeringDrainTiming};
+pub use self::inventory::InventoryStatus;
 use crate::observability::alert::summary::{ActiveProblem, ProblemSummary};
 
 /// A string from a fixed set of values.
@@ -72,6 +74,8 @@ pub struct ServerStatus {
     pub overrides: Vec<OverrideStatus>,
     /// State files that cannot be written.
     pub unwritten: Vec<FileFaultStatus>,
+    /// The clusters that get their nodes from an inventory.
+    pub inventories: Vec<InventoryStatus>,
     /// Third-party files that are unusable.
     pub unusable: Vec<FileFaultStatus>,
     /// The nameservers of the fleet; `null` if the server is not in a fleet.

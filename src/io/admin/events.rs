@@ -43,6 +43,8 @@ pub enum EventKind {
     Alert,
     /// An eviction started, was postponed, or ended.
     Eviction,
+    /// Nodes from an inventory joined or left a cluster.
+    Inventory,
     /// A drill started or ended.
     Drill,
     /// The server started or stopped suspecting that its own network has failed.
@@ -67,6 +69,7 @@ impl EventKind {
             EventKind::Commit => "commit",
             EventKind::Alert => "alert",
             EventKind::Eviction => "eviction",
+            EventKind::Inventory => "inventory",
             EventKind::Drill => "drill",
             EventKind::Vantage => "vantage",
             EventKind::Certificate => "certificate",

@@ -13,6 +13,7 @@ mod failbacks;
 mod fleet;
 mod history;
 mod journal;
+mod memberships;
 mod mtime;
 mod overrides;
 mod parent_ds;
@@ -54,6 +55,7 @@ pub use journal::{
     JOURNAL_FILE, StoredJournal, append_to_journal, back_up_legacy_journal, random_replica_seed,
     read_head_limit, read_journal, rewrite_journal, write_head_limit,
 };
+pub use memberships::{MEMBERSHIPS_FILE, read_memberships, write_memberships};
 pub use mtime::{latest_mtime, record_current_time};
 pub use overrides::{OVERRIDES_FILE, read_overrides, write_overrides};
 pub use parent_ds::{ParentDsExpiry, read_parent_ds, write_parent_ds};
@@ -72,7 +74,7 @@ use steerdns_core::health::target_status::MAX_VERDICT_AGE;
 
 /// All files that must be preserved, in addition to those in [`KEYS_DIR`]. Anything else in the state
 /// directory can be rebuilt or is not ours.
-pub const PERSISTENT_FILES: [&str; 18] = [
+pub const PERSISTENT_FILES: [&str; 19] = [
     VERDICTS_FILE,
     COOKIE_SECRET_FILE,
     SERIALS_FILE,
@@ -89,6 +91,7 @@ pub const PERSISTENT_FILES: [&str; 18] = [
     overrides::OVERRIDES_FILE,
     acme_legacy::LEGACY_CHALLENGES_FILE,
     journal::JOURNAL_FILE,
+    MEMBERSHIPS_FILE,
     parent_ds::PARENT_DS_FILE,
     path_baselines::FILE,
 ];
@@ -322,6 +325,7 @@ mod tests {
         assert!(read_verdicts(state_dir, time_at(0)).unwrap_err().to_string().contains(large));
         assert!(read_serials(state_dir).unwrap_err().contains(large));
         assert!(read_alerts(state_dir).unwrap_err().contains(large));
+        assert!(read_memberships(state_dir).unwrap_err().contains(large));
         assert!(read_commits(state_dir).unwrap_err().contains(large));
         assert!(read_legacy_challenges(state_dir, time_at(0)).unwrap_err().contains(large));
         assert!(read_failbacks(state_dir, time_at(0)).unwrap_err().contains(large));

@@ -7,10 +7,10 @@ use std::time::SystemTime;
 
 use super::{
     ALERTS_FILE, COMMITS_FILE, COOKIE_SECRET_FILE, COOKIE_SECRET_LEN, EVICTIONS_FILE, FAILBACKS_FILE,
-    FLEET_COMMANDS_FILE, FLEET_STATE_FILE, LEGACY_CHALLENGES_FILE, SERIALS_FILE, VERDICTS_FILE, demand,
-    parent_ds, path_baselines, read_alerts, read_commits, read_cookie_secret, read_evictions, read_failbacks,
-    read_fleet_commands, read_fleet_state, read_legacy_challenges, read_parent_ds, read_serials,
-    read_verdicts,
+    FLEET_COMMANDS_FILE, FLEET_STATE_FILE, LEGACY_CHALLENGES_FILE, MEMBERSHIPS_FILE, SERIALS_FILE,
+    VERDICTS_FILE, demand, parent_ds, path_baselines, read_alerts, read_commits, read_cookie_secret,
+    read_evictions, read_failbacks, read_fleet_commands, read_fleet_state, read_legacy_challenges,
+    read_memberships, read_parent_ds, read_serials, read_verdicts,
 };
 
 /// A corrupt state file that was found at startup.
@@ -31,7 +31,7 @@ type StateFileCheck = fn(&Path, SystemTime) -> Result<(), String>;
 /// The files checked at startup, each with its check and with the impact on operators if it is corrupt.
 /// Overrides are excluded because the valid entries of a corrupt file are still used. Fleet credentials are
 /// excluded because quarantining them would not help.
-const CHECKED_FILES: [(&str, StateFileCheck, Option<&str>); 13] = [
+const CHECKED_FILES: [(&str, StateFileCheck, Option<&str>); 14] = [
     (VERDICTS_FILE, |state_dir, now| read_verdicts(state_dir, now).map(drop), None),
     (
         SERIALS_FILE,
@@ -72,6 +72,7 @@ const CHECKED_FILES: [(&str, StateFileCheck, Option<&str>); 13] = [
         None,
     ),
     (EVICTIONS_FILE, |state_dir, _| read_evictions(state_dir).map(drop), None),
+    (MEMBERSHIPS_FILE, |state_dir, _| read_memberships(state_dir).map(drop), None),
     (FLEET_COMMANDS_FILE, |state_dir, _| read_fleet_commands(state_dir).map(drop), None),
     (FLEET_STATE_FILE, |state_dir, _| read_fleet_state(state_dir).map(drop), None),
     (

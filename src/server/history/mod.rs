@@ -234,6 +234,7 @@ fn event_to_entry(kind: EventKind, message: &str, details: &Value) -> Option<His
         | EventKind::Failback
         | EventKind::Rejected
         | EventKind::Commit
+        | EventKind::Inventory
         | EventKind::Drill
         | EventKind::Vantage => event(),
         EventKind::Override

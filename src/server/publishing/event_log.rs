@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 
 use crate::alerts::unix_now;
+use crate::inventory::report::log_membership_event;
 use crate::stats::ServerStats;
 use crate::traffic::{failback, overrides};
 use steerdns_config::text::duration;
@@ -74,6 +75,7 @@ pub(crate) fn report_state_changes(changes: &StateChanges, stats: &ServerStats, 
     }
     changes.overrides.iter().for_each(|override_event| overrides::log_override_event(override_event, stats));
     changes.failbacks.iter().for_each(|failback_event| failback::log_failback(failback_event, stats));
+    changes.memberships.iter().for_each(|membership_event| log_membership_event(membership_event, stats));
     for isolation in &changes.isolation {
         let IsolationEvent {
             family,

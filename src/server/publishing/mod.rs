@@ -24,6 +24,7 @@ use crate::config::reload::ConfigReloader;
 use crate::context::ServerContext;
 use crate::dnssec::presign::PresignTrigger;
 use crate::history::recorder::RecorderHandle;
+use crate::inventory::report::persist_memberships;
 use crate::process::threads::spawn_named;
 use crate::traffic::drill::DrillRunner;
 use crate::traffic::failback;
@@ -245,6 +246,9 @@ impl PublishingTask {
                 self.publisher.handle_event(PublisherEvent::Override(change.clone()), now);
                 deferred.override_reply = Some((reply, OverrideEffect::from_fleet_change(change)));
             }
+            PublisherRequest::NodesListed(cluster, list) => {
+                self.publisher.handle_event(PublisherEvent::NodesListed(cluster, list), now)
+            }
             PublisherRequest::QuorumVotes(quorum) => {
                 self.publisher.handle_event(PublisherEvent::QuorumChanged(quorum), now)
             }
@@ -307,6 +311,9 @@ impl PublishingTask {
             || !changes.overrides.is_empty()
         {
             self.prober.set_targets(self.publisher.build_probe_list());
+        }
+        if !changes.memberships.is_empty() {
+            persist_memberships(&self.context, &self.publisher);
         }
         // Write failbacks before overrides, because the operator who ran `clear` gets the reply as soon as
         // the overrides are on disk.

@@ -22,6 +22,7 @@ use steerdns_io::admin::responses::{DrillDescription, DrillStatus};
 use steerdns_io::load::TrackedLoad;
 
 use steerdns_core::steering::rerank::RankAdjustments;
+use steerdns_core::topology::node_list::NodeList;
 
 /// Maximum number of queued requests before senders block. Each takes microseconds, so a longer queue would
 /// only hide a bug.
@@ -54,6 +55,8 @@ pub(crate) enum PublisherRequest {
     /// Set or clear an override replicated from another nameserver in the fleet. Replies like
     /// [`PublisherRequest::Override`].
     FleetOverride(OverrideChange, ReplySender<OverrideEffect>),
+    /// Apply this list of nodes from the inventory of the cluster with this key.
+    NodesListed(Arc<str>, NodeList),
     /// Apply these votes from the other nameservers.
     QuorumVotes(Arc<Quorum>),
     /// Apply these dynamic writes, which advance the journal to the given head. The reply is sent once they

@@ -54,6 +54,7 @@ impl ServerStats {
         write_geoip_metrics(&mut text, &lock_ignore_poison(&self.database_ages), builtin);
         self.alerts.write_metrics(&mut text);
         self.evictions.write_metrics(&mut text);
+        self.inventories.write_metrics(&mut text, &snapshot.plan);
         self.write_git_metrics(&mut text);
         self.write_query_log_metrics(&mut text);
         self.updates.write_metrics(&mut text);

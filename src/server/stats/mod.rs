@@ -2,6 +2,7 @@
 
 pub(crate) mod encrypted;
 pub(crate) mod evictions;
+pub(crate) mod inventories;
 mod metrics;
 pub(crate) mod status;
 pub(crate) mod udp;
@@ -16,6 +17,7 @@ use std::time::{Duration, Instant};
 
 use self::encrypted::EncryptedStats;
 use self::evictions::EvictionStats;
+use self::inventories::InventoryStats;
 use self::udp::UdpStats;
 use self::updates::UpdateStats;
 use self::write_errors::WriteErrorTracker;
@@ -109,6 +111,8 @@ pub struct ServerStats {
     drain_tracker: Mutex<DrainTracker>,
     /// Eviction counters.
     evictions: EvictionStats,
+    /// The fetches from the clusters' inventories.
+    inventories: InventoryStats,
     /// The latest events.
     events: Arc<EventLog>,
     /// dnstap message counters. Only one thread writes this field and the next one.
@@ -171,6 +175,7 @@ impl ServerStats {
             alerts: Arc::default(),
             drain_tracker: Mutex::new(DrainTracker::new(now)),
             evictions: EvictionStats::default(),
+            inventories: InventoryStats::default(),
             events: Arc::default(),
             dnstap: Arc::default(),
             query_log: Default::default(),
@@ -195,6 +200,11 @@ impl ServerStats {
     /// node), by hook and outcome.
     pub(crate) fn evictions(&self) -> &EvictionStats {
         &self.evictions
+    }
+
+    /// Returns the outcomes of the fetches from the external inventories that list the clusters' nodes.
+    pub(crate) fn inventories(&self) -> &InventoryStats {
+        &self.inventories
     }
 
     /// Returns the current DNSSEC problems of signed zones, such as a parent DS record that matches none of

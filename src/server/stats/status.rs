@@ -27,6 +27,7 @@ use steerdns_core::observability::alert::viewer_impact::ViewerImpactAnalyzer;
 use steerdns_core::observability::status::{self, ServerStatus};
 use steerdns_core::steering::service::ServiceId;
 use steerdns_core::topology::cluster::{Cluster, IpFamily, Node};
+use steerdns_io::clock::unix_now;
 use steerdns_io::state::OVERRIDES_FILE;
 
 impl ServerStats {
@@ -83,6 +84,7 @@ impl ServerStats {
             capacity_short: snapshot.rank_adjustments.shortage,
             overrides: self.override_statuses(snapshot, now),
             unwritten: file_fault_statuses(&self.write_errors().faults()),
+            inventories: self.inventories.statuses(plan, unix_now()),
             unusable: file_fault_statuses(&lock_ignore_poison(&self.unusable_files)),
             fleet: serde_json::Value::Null,
         }

@@ -83,6 +83,8 @@ pub enum AlertKind {
     MeasurementsTooOld,
     /// A GeoIP database, geofeed or RTT table has become unusable. Its last good contents stay in use.
     SourceUnusable,
+    /// A cluster's inventory is unreachable, or its list of nodes is oversized or invalid.
+    InventoryUnusable,
     /// The state directory cannot be written: a restart would lose changes.
     StateUnwritten,
     /// A parent zone has DS records for a signed zone, but none matches its keys, so validators reject every
@@ -141,7 +143,7 @@ pub enum AlertKind {
 
 impl AlertKind {
     /// All kinds except [`AlertKind::Test`].
-    pub const ALL: [AlertKind; 47] = [
+    pub const ALL: [AlertKind; 48] = [
         AlertKind::AllDown,
         AlertKind::NamesDown,
         AlertKind::VantageInDoubt,
@@ -165,6 +167,7 @@ impl AlertKind {
         AlertKind::DatabaseTooOld,
         AlertKind::MeasurementsTooOld,
         AlertKind::SourceUnusable,
+        AlertKind::InventoryUnusable,
         AlertKind::StateUnwritten,
         AlertKind::ZoneUntrusted,
         AlertKind::KeysUnusable,
@@ -217,6 +220,7 @@ impl AlertKind {
             AlertKind::DatabaseTooOld => "DatabaseTooOld",
             AlertKind::MeasurementsTooOld => "MeasurementsTooOld",
             AlertKind::SourceUnusable => "SourceUnusable",
+            AlertKind::InventoryUnusable => "InventoryUnusable",
             AlertKind::StateUnwritten => "StateUnwritten",
             AlertKind::ZoneUntrusted => "ZoneUntrusted",
             AlertKind::KeysUnusable => "KeysUnusable",
@@ -270,6 +274,7 @@ impl AlertKind {
             | AlertKind::DatabaseTooOld
             | AlertKind::MeasurementsTooOld
             | AlertKind::SourceUnusable
+            | AlertKind::InventoryUnusable
             | AlertKind::StateUnwritten
             | AlertKind::KeysUnusable
             | AlertKind::NameserverAlone
@@ -324,6 +329,7 @@ impl AlertKind {
                 | AlertKind::ReloadRefused
                 | AlertKind::RepositoryUnreached
                 | AlertKind::SourceUnusable
+                | AlertKind::InventoryUnusable
                 | AlertKind::StateUnwritten
                 | AlertKind::KeysUnusable
                 | AlertKind::NameserverAlone

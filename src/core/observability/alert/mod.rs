@@ -21,6 +21,7 @@ pub mod file_faults;
 pub mod filter;
 pub mod flapping;
 pub mod git_sync;
+pub mod inventory;
 pub(crate) mod isolation;
 pub mod large_removal;
 pub mod manager;

@@ -350,6 +350,15 @@ impl<'s> ViewerImpactAnalyzer<'s> {
             | AlertKind::MeasurementsTooOld
             | AlertKind::SourceUnusable
             | AlertKind::ExpectationBroken => ViewerImpact::MaybeRerouted,
+            AlertKind::InventoryUnusable => {
+                let inventory = &self.snapshot.plan.inventory;
+                let cluster = inventory.find_id(label(AlertLabel::Cluster)).map(|id| inventory.cluster(id));
+                if cluster.is_some_and(|cluster| cluster.nodes.is_empty()) {
+                    ViewerImpact::MaybeRerouted
+                } else {
+                    ViewerImpact::Unaffected
+                }
+            }
             AlertKind::FleetDiffers => ViewerImpact::InconsistentAnswers,
             AlertKind::UpdatesRejected | AlertKind::WildcardMasked => ViewerImpact::MaybeUnanswered,
             AlertKind::NodeDown => self.node_down_impact(label(AlertLabel::Cluster), label(AlertLabel::Node)),

@@ -1,0 +1,83 @@
+//! Gives offline commands the nodes that the server last had from the clusters' inventories. These commands
+//! never contact an inventory themselves.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use steerdns_config::text::wording::{format_count, format_list};
+use steerdns_core::authority::plan::Plan;
+use steerdns_core::topology::membership::Memberships;
+use steerdns_io::state;
+
+/// The nodes from inventories in a server's state directory. A running server updates them on every change.
+#[derive(Default)]
+pub(crate) struct StoredNodes {
+    memberships: Memberships,
+    /// Why the stored nodes cannot be read.
+    error: Option<String>,
+}
+
+impl StoredNodes {
+    /// Reads the nodes that a server stored in `state_dir` for the clusters with an external inventory. There
+    /// are none if the file is missing or unreadable.
+    pub(crate) fn read(state_dir: &Path) -> StoredNodes {
+        match state::read_memberships(state_dir) {
+            Ok(memberships) => StoredNodes { memberships, error: None },
+            Err(error) => StoredNodes { error: Some(error), ..StoredNodes::default() },
+        }
+    }
+
+    /// Returns whether no nodes are stored for any cluster.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.memberships.is_empty()
+    }
+
+    /// Returns the compiled configuration `plan` with the stored nodes. A cluster that has an inventory but
+    /// no stored list keeps its placeholder nodes.
+    pub(crate) fn apply_to(&self, plan: &Arc<Plan>) -> Arc<Plan> {
+        if self.is_empty() { Arc::clone(plan) } else { plan.with_memberships(&self.memberships) }
+    }
+
+    /// Returns lines that say which clusters of the compiled configuration `plan` have a stored list from
+    /// their inventory, and which have none. Returns no lines if no cluster has an inventory.
+    pub(crate) fn describe(&self, plan: &Plan) -> Vec<String> {
+        let (mut stored, mut missing) = (Vec::new(), Vec::new());
+        for cluster in plan.inventory.clusters.iter().filter(|cluster| cluster.discovery.is_some()) {
+            match self.memberships.get(&*cluster.key) {
+                Some(nodes) => {
+                    let count = nodes.listed.len() + nodes.retained.len() + nodes.draining.len();
+                    stored.push(format!("`{}` ({})", cluster.key, format_count(count, "node")));
+                }
+                None => missing.push(&*cluster.key),
+            }
+        }
+        let mut lines = Vec::new();
+        if !stored.is_empty() {
+            lines.push(format!("found a stored inventory list for {}", stored.join(", ")));
+        }
+        if !missing.is_empty() {
+            lines.extend(self.error.clone());
+            lines.push(format!(
+                "no stored inventory list for {}; using placeholder nodes instead",
+                format_list(&missing, "or")
+            ));
+        }
+        lines
+    }
+
+    /// Prints to standard error which clusters of the compiled configuration `plan` have a stored list from
+    /// their inventory, and which have none.
+    pub(crate) fn print_notes(&self, plan: &Plan) {
+        for line in self.describe(plan) {
+            eprintln!("steerdns: {line}");
+        }
+    }
+}
+
+/// Returns the compiled configuration `plan` with the nodes from inventories that a server stored in
+/// `state_dir`, and prints to standard error which clusters have such nodes.
+pub(crate) fn add_stored_nodes(plan: Plan, state_dir: &Path) -> Arc<Plan> {
+    let stored = StoredNodes::read(state_dir);
+    stored.print_notes(&plan);
+    stored.apply_to(&Arc::new(plan))
+}

@@ -1,0 +1,182 @@
+//! The inventory task: fetches the list of nodes of each cluster that has an `inventory`.
+//!
+//! ```text
+//! SnapshotCell --sources--> one task per cluster <--> io/inventory
+//!                                  |--> valid lists: publishing --changes--> report: log, events, state file
+//!                                  \--> outcomes: stats (status, metrics, alert)
+//! ```
+#![allow(clippy::disallowed_methods, reason = "I/O layer: reads the clock")]
+
+pub(crate) mod report;
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::MissedTickBehavior;
+
+use crate::alerts::{restart_on_panic, unix_now};
+use crate::context::ServerContext;
+use crate::publishing::requests::PublisherRequest;
+use crate::stats::inventories::InventoryFetchOutcome;
+use steerdns_core::authority::plan::Plan;
+use steerdns_core::observability::alert::condition::sanitize_line;
+use steerdns_core::topology::cluster::Cluster;
+use steerdns_core::topology::discovery::NodeDiscovery;
+use steerdns_core::topology::node_list::NodeList;
+use steerdns_io::inventory::fetch_inventory;
+
+/// How often the active configuration is checked for changed inventory settings.
+const RECONCILE_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The settings that determine a cluster's list of nodes. If a reload changes them, the list is fetched again
+/// immediately.
+#[derive(Clone, PartialEq)]
+struct RefreshSettings {
+    discovery: Arc<NodeDiscovery>,
+    resolvers: Arc<[SocketAddr]>,
+}
+
+impl RefreshSettings {
+    /// Returns the settings for fetching the nodes of `cluster`, which is part of the compiled configuration
+    /// `plan`, or `None` if the cluster has no external inventory.
+    fn from_cluster(plan: &Plan, cluster: &Cluster) -> Option<RefreshSettings> {
+        let discovery = Arc::clone(cluster.discovery.as_ref()?);
+        Some(RefreshSettings { discovery, resolvers: Arc::clone(&plan.settings.resolvers) })
+    }
+}
+
+/// The tasks that fetch the clusters' lists of nodes. Dropping it stops them.
+#[derive(Default)]
+struct RefreshTasks {
+    tasks: JoinSet<()>,
+    by_cluster: BTreeMap<Arc<str>, (RefreshSettings, AbortHandle)>,
+}
+
+impl RefreshTasks {
+    /// Starts, restarts and stops tasks, so that each cluster with an external inventory in the compiled
+    /// configuration `plan` has one that uses its current settings.
+    fn reconcile(&mut self, context: &ServerContext, plan: &Plan) {
+        let clusters = plan.inventory.clusters.iter();
+        let wanted: BTreeMap<Arc<str>, RefreshSettings> = clusters
+            .filter_map(|cluster| {
+                Some((Arc::clone(&cluster.key), RefreshSettings::from_cluster(plan, cluster)?))
+            })
+            .collect();
+        self.by_cluster.retain(|cluster, (settings, task)| {
+            let is_current = wanted.get(cluster) == Some(&*settings);
+            if !is_current {
+                task.abort();
+            }
+            is_current
+        });
+        context.stats.inventories().set_clusters(wanted.keys());
+        for (cluster, settings) in wanted {
+            self.by_cluster.entry(Arc::clone(&cluster)).or_insert_with(|| {
+                let task = self.tasks.spawn(refresh_periodically(context.clone(), cluster, settings.clone()));
+                (settings, task)
+            });
+        }
+    }
+}
+
+/// Fetches the lists of nodes from the clusters' external inventories until shutdown, and starts again after
+/// a panic.
+pub(crate) async fn supervise_inventories(context: ServerContext) {
+    let shutdown = context.shutdown.clone();
+    restart_on_panic("inventory", || follow_configuration(context.clone()), shutdown).await;
+}
+
+/// Runs one task for each cluster that has an external inventory in the active configuration, until shutdown.
+/// Panics if one of those tasks does.
+async fn follow_configuration(context: ServerContext) {
+    let mut shutdown = context.shutdown.clone();
+    let mut refresh = RefreshTasks::default();
+    // A strong reference would keep a replaced plan in memory, and free it on this thread.
+    let mut reconciled: Weak<Plan> = Weak::new();
+    let mut tick = tokio::time::interval(RECONCILE_INTERVAL);
+    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        tokio::select! {
+            _ = tick.tick() => {}
+            Some(joined) = refresh.tasks.join_next() => {
+                if let Err(error) = joined
+                    && error.is_panic()
+                {
+                    std::panic::resume_unwind(error.into_panic());
+                }
+            }
+            _ = shutdown.wait_for(|shutdown| *shutdown) => return,
+        }
+        let snapshot = context.snapshot_cell.load();
+        if !std::ptr::eq(reconciled.as_ptr(), Arc::as_ptr(&snapshot.plan)) {
+            refresh.reconcile(&context, &snapshot.plan);
+            reconciled = Arc::downgrade(&snapshot.plan);
+        }
+    }
+}
+
+/// Fetches the list of nodes from the external inventory of `cluster`, immediately and then at the configured
+/// interval. Applies each valid list, and logs when a problem starts, changes or ends.
+async fn refresh_periodically(context: ServerContext, cluster: Arc<str>, settings: RefreshSettings) {
+    let mut tick = tokio::time::interval(settings.discovery.interval);
+    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        tick.tick().await;
+        let Some(outcome) = refresh_once(&context, &cluster, &settings).await else { continue };
+        if !context.stats.inventories().record_fetch(&cluster, &outcome, unix_now()) {
+            continue;
+        }
+        let source = &settings.discovery.source;
+        match outcome.problem() {
+            Some(problem) => {
+                tracing::warn!(target: "steerdns::server::inventory", %cluster, %source, "{problem}");
+            }
+            None => {
+                let message = format!("the inventory of cluster {cluster} is usable again");
+                tracing::info!(target: "steerdns::server::inventory", %cluster, %source, "{message}");
+            }
+        }
+    }
+}
+
+/// Fetches the list of nodes from the external inventory of the cluster `key`, and applies it if it is valid.
+/// Returns `None` if the server is shutting down, or if a reload replaced `settings` during the fetch.
+async fn refresh_once(
+    context: &ServerContext,
+    key: &Arc<str>,
+    settings: &RefreshSettings,
+) -> Option<InventoryFetchOutcome> {
+    let fetched = fetch_inventory(&settings.discovery, &settings.resolvers).await;
+    let validated = {
+        let snapshot = context.snapshot_cell.load();
+        let plan = &snapshot.plan;
+        let cluster = plan.inventory.cluster(plan.inventory.find_id(key)?);
+        if RefreshSettings::from_cluster(plan, cluster).as_ref() != Some(settings) {
+            return None;
+        }
+        fetched
+            .and_then(|entries| NodeList::from_entries(cluster, &entries).map_err(|error| error.to_string()))
+    };
+    let list = match validated {
+        Ok(list) => list,
+        Err(reason) => {
+            let message = format!("the inventory of cluster {key} is unusable: {reason}");
+            return Some(InventoryFetchOutcome::Failed(sanitize_line(&message)));
+        }
+    };
+    let outcome = match list.rejected_addresses() {
+        [] => InventoryFetchOutcome::Applied,
+        [first, others @ ..] => {
+            let more =
+                if others.is_empty() { String::new() } else { format!(" (and {} more)", others.len()) };
+            InventoryFetchOutcome::PartlyApplied(format!(
+                "the inventory of cluster {key} lists an address outside `networks`, which is ignored: \
+                 {first}{more}"
+            ))
+        }
+    };
+    context.requests.send(PublisherRequest::NodesListed(Arc::clone(key), list)).await.then_some(outcome)
+}
