@@ -17,6 +17,8 @@ mod cargo_install;
 mod cdn;
 mod chaos;
 mod ci_workflows;
+#[cfg(target_os = "linux")]
+mod consul;
 mod cookies;
 #[cfg(target_os = "linux")]
 mod daemons;

@@ -23,6 +23,9 @@ mod file_watcher;
 mod git_sync;
 mod incident_report;
 mod incremental_reload;
+// Only Linux has more than one IPv4 loopback address by default.
+#[cfg(target_os = "linux")]
+mod inventory;
 mod last_good;
 mod map_cache;
 mod overrides;

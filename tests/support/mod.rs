@@ -12,6 +12,7 @@ pub mod frames;
 pub mod full_stats;
 pub mod generated_page;
 pub mod git;
+pub mod inventory;
 pub mod media;
 pub mod message;
 pub mod mock_smtp;

@@ -1,0 +1,114 @@
+//! Tests `dns` inventories against a real Consul agent.
+
+use std::net::{IpAddr, SocketAddr};
+use std::process::{Command, Stdio};
+
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use crate::support::inventory::{
+    MockNodes, RehearsedInventory, alerting_fixture, node_addresses, rehearse_event, wait_for_members,
+    wait_for_nodes_up, write_inventory_clusters,
+};
+use crate::support::ports::free_port;
+use crate::support::programs::{ChildProcess, find_conda_programs};
+use crate::support::server_process::wait_until;
+
+/// A Consul agent in development mode, with default DNS settings and only loopback listeners.
+struct ConsulAgent {
+    dns: SocketAddr,
+    http: SocketAddr,
+    _process: ChildProcess,
+    _directory: TempDir,
+}
+
+impl ConsulAgent {
+    /// Starts an agent and waits until it accepts changes. Reports a skip if Consul is not installed.
+    fn start() -> Option<ConsulAgent> {
+        let [consul] = find_conda_programs(["consul"])?;
+        let (directory, dns, http) = (tempfile::tempdir().unwrap(), free_port(), free_port());
+        let config = json!({
+            "node_name": "agent", "bind_addr": "127.0.0.1", "client_addr": "127.0.0.1",
+            "disable_update_check": true, "connect": { "enabled": false },
+            "ports": {
+                "dns": dns.port(), "http": http.port(), "server": free_port().port(),
+                "serf_lan": free_port().port(), "serf_wan": -1, "grpc": -1,
+            },
+        });
+        std::fs::write(directory.path().join("consul.json"), config.to_string()).unwrap();
+        let args = ["agent", "-dev", "-config-file", "consul.json"];
+        let process = ChildProcess::start_in(&consul, &args, directory.path());
+        let agent = ConsulAgent { dns, http, _process: process, _directory: directory };
+        wait_until("Consul is ready", || agent.try_put("/v1/kv/ready", &json!(true)));
+        Some(agent)
+    }
+
+    /// Sends a PUT request to Consul's HTTP API, and returns whether it succeeded.
+    fn try_put(&self, path: &str, body: &Value) -> bool {
+        let mut curl = Command::new("curl");
+        curl.args(["--silent", "--fail", "--noproxy", "*", "--request", "PUT", "--data", &body.to_string()]);
+        curl.arg(format!("http://{}{path}", self.http)).stdout(Stdio::null()).status().unwrap().success()
+    }
+
+    /// Registers an instance of the service `edge` at each of `addresses`. All belong to one Consul node, so
+    /// that they can be deregistered in one step.
+    fn register_instances(&self, addresses: &[IpAddr]) {
+        assert!(self.try_put("/v1/catalog/register", &json!({ "Node": "pool", "Address": "127.0.0.1" })));
+        let operation = |address: &IpAddr| {
+            let service = json!({ "ID": address, "Service": "edge", "Address": address, "Port": 80 });
+            json!({ "Service": { "Verb": "set", "Node": "pool", "Service": service } })
+        };
+        // A transaction has at most 64 operations.
+        for batch in addresses.chunks(64) {
+            assert!(self.try_put("/v1/txn", &batch.iter().map(operation).collect::<Value>()));
+        }
+    }
+
+    /// Returns the part of steerdns.toml that sends DNS queries to this agent.
+    fn resolver_toml(&self) -> String {
+        format!("[health]\nresolvers = [\"{}\"]\n", self.dns)
+    }
+}
+
+impl RehearsedInventory for ConsulAgent {
+    fn list(&self, addresses: &[IpAddr]) {
+        if addresses.is_empty() {
+            assert!(self.try_put("/v1/catalog/deregister", &json!({ "Node": "pool" })));
+        } else {
+            self.register_instances(addresses);
+        }
+    }
+
+    /// Consul cannot serve a malformed list, so this exceeds the cluster's `max`.
+    fn corrupt(&self) {
+        self.register_instances(&node_addresses(101..=101));
+    }
+}
+
+/// Over UDP, Consul returns only 74 of the 100 addresses, and does not set the TC flag.
+#[test]
+fn event_rehearsal_with_consul() {
+    let Some(consul) = ConsulAgent::start() else { return };
+    rehearse_event(&consul, "dns = \"edge.service.consul\"", &consul.resolver_toml());
+}
+
+#[test]
+fn srv_records_give_nodes_their_consul_names_and_ports() {
+    let Some(consul) = ConsulAgent::start() else { return };
+    let (fixture, nodes) = (alerting_fixture(&consul.resolver_toml()), MockNodes::reserve());
+    let addresses = node_addresses(1..=3);
+    nodes.boot(&addresses);
+    for (number, address) in (1..).zip(&addresses) {
+        let service = json!({ "Service": "edge", "Port": nodes.port });
+        let node = json!({ "Node": format!("edge-{number}"), "Address": address, "Service": service });
+        assert!(consul.try_put("/v1/catalog/register", &node));
+    }
+    // Nothing listens on the health check's own port.
+    let source = "dns = \"_edge._tcp.service.consul\", probe_port = \"list\"";
+    write_inventory_clusters(&fixture, source, free_port().port());
+    let server = fixture.start_warm_server();
+    wait_for_members(&server, [3, 0, 0]);
+    wait_for_nodes_up(&server, 3);
+    server.cli_stdout(&["drain", "sin/edge-2", "--reason", "kernel"]);
+    wait_for_nodes_up(&server, 2);
+}

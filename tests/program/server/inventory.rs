@@ -1,0 +1,282 @@
+//! Tests that a running server fetches the lists of inventories, stores them and reports on them.
+
+use std::fs;
+use std::io::{Read, Write};
+use std::net::{IpAddr, SocketAddr, TcpListener};
+use std::thread;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::topology::discovery::{DiscoveryEndpoint, DiscoverySource, NodeDiscovery};
+use steerdns_core::topology::node_list::InventoryEntry;
+use steerdns_io::inventory::fetch_inventory;
+
+use crate::support::fixture::{SERVER_TOML, SINGAPORE, ServerFixture, ZONE_TEXT, fetch_status, resolve_play};
+use crate::support::inventory::{
+    ListServer, MockNodes, RehearsedInventory, alerting_fixture, fetch_events, node_addresses,
+    rehearse_event, target_groups, wait_for_inventory_alert, wait_for_members, wait_for_nodes_up,
+    write_inventory_clusters,
+};
+use crate::support::ports::free_port;
+use crate::support::server_process::{run_steerdns, wait_until};
+
+impl RehearsedInventory for ListServer {
+    fn list(&self, addresses: &[IpAddr]) {
+        self.serve(&target_groups(addresses));
+    }
+
+    fn corrupt(&self) {
+        self.serve("[{\"targets\": [\"127.0.1.1\", \"127.0.");
+    }
+}
+
+/// Returns the settings of an inventory at `source` that is fetched every 15 seconds.
+fn discovery(source: DiscoverySource) -> NodeDiscovery {
+    NodeDiscovery {
+        source,
+        networks: Vec::new(),
+        nodes_max: 100,
+        interval: Duration::from_secs(15),
+        drain_time: Duration::ZERO,
+        probes_listed_port: false,
+    }
+}
+
+/// Fetches the list at `source` once, without a server. DNS queries go to `resolvers`.
+fn fetch(source: DiscoverySource, resolvers: &[SocketAddr]) -> Result<Vec<InventoryEntry>, String> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    runtime.block_on(fetch_inventory(&discovery(source), resolvers))
+}
+
+/// Returns an inventory at `address` that has secrets in its URL and headers.
+fn url_source(address: SocketAddr) -> DiscoverySource {
+    let headers = vec![("Authorization".to_owned(), "Bearer hunter2".to_owned())];
+    DiscoverySource::Url(DiscoveryEndpoint {
+        url: format!("http://{address}/sin?key=hunter2"),
+        headers,
+        roots: None,
+    })
+}
+
+/// Starts a DNS server on TCP that responds to every query with `rcode` and no records.
+fn start_failing_resolver(rcode: u8) -> SocketAddr {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap();
+    thread::spawn(move || {
+        for mut stream in listener.incoming().map_while(Result::ok) {
+            thread::spawn(move || {
+                let mut length = [0; 2];
+                while stream.read_exact(&mut length).is_ok() {
+                    let mut message = vec![0; usize::from(u16::from_be_bytes(length))];
+                    stream.read_exact(&mut message).unwrap();
+                    message[2] |= 0x80;
+                    message[3] = 0x80 | rcode;
+                    let _ = stream.write_all(&[&length[..], &message[..]].concat());
+                }
+            });
+        }
+    });
+    address
+}
+
+/// Runs a command with the fixture's configuration, asserts that it succeeds, and returns its standard output
+/// followed by its standard error.
+fn run_command(fixture: &ServerFixture, args: &[&str]) -> String {
+    let output = run_steerdns(args, &fixture.config_path());
+    let text = String::from_utf8_lossy(&[&output.stdout[..], &output.stderr[..]].concat()).into_owned();
+    assert!(output.status.success(), "{args:?}: {text}");
+    text
+}
+
+#[test]
+fn event_rehearsal_with_an_http_inventory() {
+    let endpoint = ListServer::start();
+    rehearse_event(&endpoint, &format!("url = \"http://{}/sin\"", endpoint.address), "");
+}
+
+#[test]
+fn http_request_follows_the_prometheus_protocol() {
+    let endpoint = ListServer::start();
+    endpoint.serve_raw(
+        "HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n\
+         d\r\n[{\"targets\":[\r\n11\r\n\"192.0.2.1:80\"]}]\r\n0\r\n\r\n",
+    );
+    let expected = InventoryEntry::new("192.0.2.1".parse().unwrap(), Some(80));
+    assert_eq!(fetch(url_source(endpoint.address), &[]), Ok(vec![expected]));
+    let request = endpoint.last_request();
+    let host = format!("host: {}", endpoint.address);
+    for line in [
+        "GET /sin?key=hunter2 HTTP/1.1",
+        host.as_str(),
+        "authorization: Bearer hunter2",
+        "x-prometheus-refresh-interval-seconds: 15",
+    ] {
+        assert!(request.lines().any(|sent| sent == line), "{line}: {request}");
+    }
+}
+
+#[test]
+fn failed_downloads_give_the_reason_but_no_secret() {
+    let endpoint = ListServer::start();
+    let oversized = format!("HTTP/1.1 200 OK\r\n\r\n[]{}", " ".repeat(1 << 20));
+    for (response, expected) in [
+        ("HTTP/1.1 503 Busy\r\n\r\nhunter2", "unexpected HTTP status 503"),
+        ("HTTP/1.1 204 No Content\r\n\r\n", "unexpected HTTP status 204"),
+        ("HTTP/1.1 302 Found\r\nlocation: /login\r\n\r\n", "redirects are not followed"),
+        ("HTTP/1.1 200 OK\r\n\r\n<html>hunter2</html>", "found an HTML or XML page"),
+        ("HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n", "the document is empty"),
+        ("HTTP/1.1 200 OK\r\ncontent-length: 100\r\n\r\n[]", "incomplete response"),
+        ("SSH-2.0-OpenSSH\r\n", "invalid HTTP/1.1 response"),
+        (oversized.as_str(), "larger than 1 MiB"),
+    ] {
+        endpoint.serve_raw(response);
+        let error = fetch(url_source(endpoint.address), &[]).unwrap_err();
+        assert!(error.contains(expected) && !error.contains("hunter2"), "{expected}: {error}");
+    }
+    assert!(fetch(url_source(free_port()), &[]).unwrap_err().ends_with("refused"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn endpoint_that_never_responds_times_out() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let settings = discovery(url_source(listener.local_addr().unwrap()));
+    let error = fetch_inventory(&settings, &[]).await.unwrap_err();
+    assert!(error.contains("timed out after"), "{error}");
+}
+
+#[test]
+fn file_is_parsed_by_its_extension_and_must_be_a_small_regular_file() {
+    let directory = tempfile::tempdir().unwrap();
+    let read = |name: &str| fetch(DiscoverySource::File(directory.path().join(name)), &[]);
+    for name in ["sin.yml", "sin.json"] {
+        fs::write(directory.path().join(name), "- targets: [192.0.2.1]\n").unwrap();
+    }
+    fs::write(directory.path().join("large.json"), format!("[]{}", " ".repeat(1 << 20))).unwrap();
+    assert_eq!(read("sin.yml"), Ok(vec![InventoryEntry::new("192.0.2.1".parse().unwrap(), None)]));
+    for (name, expected) in [
+        ("sin.json", "invalid JSON"),
+        ("large.json", "larger than 1 MiB"),
+        ("missing.json", "cannot read the file"),
+        (".", "not a regular file"),
+    ] {
+        let error = read(name).unwrap_err();
+        assert!(error.contains(expected), "{name}: {error}");
+    }
+}
+
+#[test]
+fn dns_inventory_reads_addresses_and_srv_records() {
+    let fixture = ServerFixture::new();
+    let many = (1..=100).map(|number| format!("many A 192.0.2.{number}\n")).collect::<Vec<_>>().concat();
+    let records = "many AAAA 2001:db8::1\nedge-1 A 192.0.2.1\nedge-1 AAAA 2001:db8::1\n\
+                   _edge._tcp SRV 1 1 8443 edge-1\n_off._tcp SRV 0 0 0 .\n";
+    fixture.write_file("zones/live.example.com.zone", &format!("{ZONE_TEXT}{many}{records}"));
+    // Without additional records, the SRV targets need their own queries.
+    fixture.write_file("steerdns.toml", &format!("minimal_responses = true\n{SERVER_TOML}"));
+    let resolver = fixture.start_server();
+    let name = |label: &str| Name::parse(&format!("{label}.live.example.com."), None).unwrap();
+    let addresses = |label: &str| fetch(DiscoverySource::DnsAddresses(name(label)), &resolver.addresses);
+    let services = |label: &str| fetch(DiscoverySource::DnsSrv(name(label)), &resolver.addresses);
+    assert_eq!(addresses("many").map(|entries| entries.len()), Ok(101));
+    let named = |ip: &str| InventoryEntry {
+        name: Some("edge-1".into()),
+        ..InventoryEntry::new(ip.parse().unwrap(), Some(8443))
+    };
+    assert_eq!(services("_edge._tcp"), Ok(vec![named("192.0.2.1"), named("2001:db8::1")]));
+    for empty in [addresses("no_such_name"), addresses("long"), services("long"), services("_off._tcp")] {
+        assert_eq!(empty, Ok(Vec::new()));
+    }
+    assert!(addresses("edge.sub").unwrap_err().contains("referral"));
+    for (rcode, expected) in [(2, "SERVFAIL"), (5, "REFUSED")] {
+        let error = fetch(DiscoverySource::DnsAddresses(name("many")), &[start_failing_resolver(rcode)]);
+        assert!(error.as_ref().is_err_and(|error| error.contains(expected)), "{error:?}");
+    }
+}
+
+#[test]
+fn joins_leaves_and_problems_are_reported_and_reloads_are_followed() {
+    let (fixture, nodes) = (alerting_fixture(""), MockNodes::reserve());
+    nodes.boot(&node_addresses(1..=3));
+    let server = fixture.start_warm_server();
+    assert_eq!(fetch_status(&server)["inventories"], json!([]));
+
+    fixture.write_file("sin.json", &target_groups(&node_addresses(1..=3)));
+    write_inventory_clusters(&fixture, "file = \"sin.json\"", nodes.port);
+    server.cli_stdout(&["reload", "--accept-losses"]);
+    wait_for_nodes_up(&server, 3);
+
+    // The address outside `networks` is reported, and the rest of the list applies.
+    let outside: IpAddr = "127.0.2.1".parse().unwrap();
+    fixture.write_file("sin.json", &target_groups(&[node_addresses(1..=2), vec![outside]].concat()));
+    wait_for_members(&server, [2, 0, 1]);
+    wait_for_inventory_alert(&server, true);
+    assert!(fetch_status(&server)["inventories"][0]["error"].as_str().unwrap().contains("127.0.2.1"));
+    assert!(server.cli_stdout(&["status", "--format", "text"]).contains("2 listed, 1 draining"));
+    assert_eq!(server.metric("steerdns_inventory_nodes{cluster=\"sin\",state=\"draining\"}"), 1.0);
+    assert_eq!(server.metric("steerdns_inventory_fetches_total{cluster=\"sin\",outcome=\"failed\"}"), 0.0);
+    let counts = |event: &Value| json!([event["added"], event["draining"]]);
+    let changes: Vec<Value> = fetch_events(&server, "inventory").iter().map(counts).collect();
+    assert_eq!(changes, [json!([3, 0]), json!([0, 1])]);
+    wait_until("the report has the change", || {
+        server.cli_stdout(&["report", "--since", "1h", "--format", "json"]).contains("1 node draining")
+    });
+
+    fixture.write_file("other.yaml", "- targets: [127.0.1.1, 127.0.1.2, 127.0.1.3]\n");
+    write_inventory_clusters(&fixture, "file = \"other.yaml\"", nodes.port);
+    server.cli_stdout(&["reload", "--accept-losses"]);
+    wait_for_members(&server, [3, 0, 0]);
+    wait_for_inventory_alert(&server, false);
+
+    // Removing the inventory ends its alert and removes its stored nodes.
+    fs::remove_file(fixture.path("other.yaml")).unwrap();
+    wait_for_inventory_alert(&server, true);
+    fixture.write_file("zones/clusters.toml", &fixture.clusters_toml(&["sin-1", "sin-2"], ""));
+    server.cli_stdout(&["reload", "--accept-losses"]);
+    wait_for_inventory_alert(&server, false);
+    wait_until("the stored nodes are removed", || !fixture.path("state/inventories.json").exists());
+}
+
+#[test]
+fn stored_nodes_serve_offline_commands_backups_and_restarts() {
+    let (fixture, nodes) = (alerting_fixture(""), MockNodes::reserve());
+    nodes.boot(&node_addresses(7..=7));
+    fixture.write_file("sin.json", &target_groups(&node_addresses(7..=7)));
+    write_inventory_clusters(&fixture, "file = \"sin.json\"", nodes.port);
+    let config = fixture.config_path().display().to_string();
+    let explain = ["explain", "play.live.example.com", "--client", SINGAPORE, "--offline"];
+    let commands: [&[&str]; 4] = [&["check"], &explain, &["drill", "--kill", "sin"], &["diff", &config]];
+    for args in commands {
+        assert!(run_command(&fixture, args).contains("no stored inventory list for `sin`"), "{args:?}");
+    }
+
+    let server = fixture.start_warm_server();
+    wait_for_nodes_up(&server, 1);
+    // The node must survive a restart although the last valid list is empty.
+    fixture.write_file("sin.json", "[]");
+    wait_for_members(&server, [0, 1, 0]);
+    fs::remove_file(fixture.path("sin.json")).unwrap();
+    assert!(server.stop().success());
+    for args in commands {
+        assert!(run_command(&fixture, args).contains("stored inventory list for `sin` (1 node)"), "{args:?}");
+    }
+    assert!(run_command(&fixture, &explain).contains("127.0.1.7"));
+    run_command(&fixture, &["drill", "--kill", "sin/127-0-1-7"]);
+
+    let (stored, backup) = (fixture.path("state/inventories.json"), fixture.path("backup.tar"));
+    run_command(&fixture, &["backup", backup.to_str().unwrap()]);
+    fs::remove_file(&stored).unwrap();
+    run_command(&fixture, &["restore", "--replace", backup.to_str().unwrap()]);
+    let server = fixture.start_server();
+    assert_eq!(fetch_status(&server)["inventories"][0]["retained"], 1);
+    wait_for_nodes_up(&server, 1);
+    assert_eq!(resolve_play(&server, SINGAPORE), ["127.0.1.7"]);
+    wait_for_inventory_alert(&server, true);
+    assert!(server.stop().success());
+
+    fs::write(&stored, "{\"version\": 1, \"clus").unwrap();
+    fixture.write_file("sin.json", &target_groups(&node_addresses(7..=7)));
+    let server = fixture.start_server();
+    wait_for_members(&server, [1, 0, 0]);
+    assert!(fixture.path("state/inventories.json.unusable").exists());
+}
