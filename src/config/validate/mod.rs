@@ -12,6 +12,7 @@
 //! external_targets  services that may answer with a CNAME: records that conflict with it or point to it
 //! acme              TSIG keys of ACME challenge names; conflicts with records
 //! dynamic           keys and clusters of dynamic zones; clusters whose nodes come from dynamic updates
+//! discovery         clusters whose nodes come from an inventory, and the services that use them
 //! coverage          whether each service's policy has clusters, addresses and checks
 //! detection_time    whether failures are detected within one TTL
 //! detection_hint    health check settings that would detect them in time
@@ -58,6 +59,7 @@ mod checks;
 mod coverage;
 mod detection_hint;
 mod detection_time;
+mod discovery;
 mod dnssec;
 mod dynamic;
 mod eviction;
@@ -125,7 +127,8 @@ pub(crate) fn validate_config(
     expose::check_node_pathways(&config, diagnostics);
     dnssec::cap_soa_expire(&mut config, diagnostics);
     let key_index = ids::KeyIndex::new(&config.clusters);
-    let inventory = build_inventory(&config.clusters, &key_index, diagnostics);
+    let mut inventory = build_inventory(&config.clusters, &key_index, diagnostics);
+    discovery::complete_inventories(&config, &mut inventory, diagnostics);
     let checks = checks::resolve_checks(&config, &key_index, diagnostics);
     let balance = resolve_balance_config(&config.clusters, diagnostics);
     let policies = policies::PolicyTable::resolve(&config, &key_index, diagnostics);
@@ -216,6 +219,10 @@ pub(crate) fn validate_config(
         previous_orders: AssignmentCache::new(),
     };
     dynamic::add_dynamic_clusters(&mut parts, diagnostics)?;
+    discovery::check_inventory_services(&parts, &spans.services, diagnostics);
+    if has_errors(diagnostics) {
+        return None;
+    }
     Some(ValidatedConfig {
         server,
         parts,
@@ -298,7 +305,7 @@ fn resolve_balance_config(file: &ClustersConfig, diagnostics: &mut Vec<Diagnosti
         .iter()
         .filter(|cluster| cluster.target.is_none() && cluster.missing_node_errors.is_none());
     let (with_capacity, without_capacity): (Vec<_>, Vec<_>) =
-        with_nodes.partition(|cluster| cluster.capacity.is_some());
+        with_nodes.partition(|cluster| cluster.capacity.is_some() || cluster.capacity_per_node.is_some());
     if file.balance.is_disabled {
         return None;
     }
@@ -358,26 +365,28 @@ fn build_inventory(
     diagnostics: &mut Vec<Diagnostic>,
 ) -> Inventory {
     let mut clusters = Vec::new();
-    // By default, a CDN has the capacity of all other clusters combined.
-    let total_capacity =
-        file.clusters.iter().filter_map(|cluster| cluster.capacity).reduce(u64::saturating_add);
     for raw in &file.clusters {
         clusters.push(Cluster {
             key: raw.key.value.clone(),
             location: raw.location,
             target: raw.target.clone(),
             region: raw.region.clone(),
-            capacity: raw.capacity.or_else(|| raw.target.as_ref().and(total_capacity)),
-            capacity_per_node: None,
+            capacity: raw.capacity,
+            capacity_per_node: raw.capacity_per_node,
             check: raw.check.as_ref().and_then(|check| key_index.resolve_check(check, diagnostics)),
             min_nodes: raw.min_nodes.value,
             slow_start: raw.slow_start,
             failback: raw.failback,
             static_override: raw.static_override.clone(),
             nodes: raw.nodes.iter().map(|node| node.node.clone()).collect(),
-            discovery: None,
+            discovery: raw.discovery.as_ref().map(|discovery| Arc::new(discovery.settings.clone())),
             writer: None,
         });
+    }
+    // By default, a CDN has the capacity of all other clusters combined.
+    let total_capacity = clusters.iter().filter_map(Cluster::max_capacity).reduce(u64::saturating_add);
+    for cdn in clusters.iter_mut().filter(|cluster| cluster.target.is_some()) {
+        cdn.capacity = cdn.capacity.or(total_capacity);
     }
     Inventory { clusters }
 }

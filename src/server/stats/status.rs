@@ -108,7 +108,7 @@ impl ServerStats {
                 region: cluster.region.clone(),
                 place: cluster.location.map(|location| [location.lat(), location.lon()]),
                 target: cluster.target.as_ref().map(ToString::to_string),
-                capacity: cluster.capacity,
+                capacity: cluster.total_capacity(),
                 held_back_s: pools
                     .failback_pending_since()
                     .map(|since| now.saturating_duration_since(since).as_secs()),
@@ -254,6 +254,7 @@ fn target_status(
             .as_deref()
             .or(mismatches.warning_for(&state.target.spec.key))
             .map(Into::into),
+        is_starting: state.is_starting,
     }
 }
 

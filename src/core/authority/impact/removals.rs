@@ -15,6 +15,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::drained_nodes::{BaselineNodes, RotationState, count_addresses, summarize_nodes};
 use crate::authority::dynamic::DynamicZones;
 use crate::authority::dynamic::zone::DynamicZone;
 use crate::authority::plan::Plan;
@@ -23,7 +24,7 @@ use crate::dns::wire::name::Name;
 use crate::dns::wire::qname::QueryName;
 use crate::dns::zone::lookup::LookupResult;
 use crate::dns::zone::record::rtype;
-use crate::topology::cluster::{ClusterId, IpFamily};
+use crate::topology::cluster::{ClusterId, IpFamily, NodeOrigin};
 use crate::topology::geo::location::Prefix;
 
 /// A change is destructive if it removes at least 1/N of a zone's services. A truncated file is missing its
@@ -39,9 +40,15 @@ pub struct RemovalBaseline {
     pub services: BTreeMap<Arc<str>, BTreeSet<Arc<str>>>,
     /// The clusters that services use, with their IPv4 and IPv6 address counts. Hostnames count as addresses.
     pub clusters: BTreeMap<Arc<str>, [usize; 2]>,
+    /// The configured nodes of those clusters.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    nodes: BTreeMap<Arc<str>, BaselineNodes>,
     /// Which records each dynamic zone serves.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub dynamic: BTreeMap<Arc<str>, DynamicFilter>,
+    /// The `networks` of each cluster's inventory. Listed nodes change constantly, so `clusters` omits them.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub inventories: BTreeMap<Arc<str>, BTreeSet<String>>,
 }
 
 /// The settings of a dynamic zone that decide which of its records are served.
@@ -117,15 +124,45 @@ impl RemovalBaseline {
         for cluster in used.into_iter().map(|id| plan.inventory.cluster(id)) {
             let count = |family| match cluster.target {
                 Some(_) => 1,
-                None => cluster.members(family).count(),
+                None => {
+                    cluster.members(family).filter(|(node, _)| node.origin == NodeOrigin::Configured).count()
+                }
             };
             baseline.clusters.insert(Arc::clone(&cluster.key), IpFamily::ALL.map(count));
+            baseline.nodes.insert(Arc::clone(&cluster.key), summarize_nodes(cluster));
+            if let Some(discovery) = &cluster.discovery {
+                let networks = discovery.networks.iter().map(ToString::to_string).collect();
+                baseline.inventories.insert(Arc::clone(&cluster.key), networks);
+            }
         }
         for served in &plan.served_zones {
             let Some(dynamic) = &served.dynamic else { continue };
             let clusters = dynamic.clusters.iter().map(|cluster| Arc::clone(&cluster.key)).collect();
             let networks = dynamic.networks.iter().map(ToString::to_string).collect();
             baseline.dynamic.insert(served.origin.to_string().into(), DynamicFilter { clusters, networks });
+        }
+        baseline
+    }
+
+    /// Returns this summary of the old configuration without the addresses that can be removed safely,
+    /// because operators have drained them or forced them down according to `rotation`. That applies to each
+    /// cluster that keeps at least half of its other addresses in the new configuration `plan`.
+    pub fn without_drained_nodes(&self, plan: &Plan, rotation: &RotationState) -> RemovalBaseline {
+        let mut baseline = self.clone();
+        for cluster in &plan.inventory.clusters {
+            let (Some(nodes), Some(counts)) =
+                (self.nodes.get(&cluster.key), baseline.clusters.get_mut(&cluster.key))
+            else {
+                continue;
+            };
+            for (family, count) in IpFamily::ALL.into_iter().zip(counts) {
+                // The counts differ if the cluster had addresses other than those of configured nodes.
+                if *count == count_addresses(nodes, family)
+                    && rotation.keeps_most_in_service(cluster, nodes, family)
+                {
+                    *count = 0;
+                }
+            }
         }
         baseline
     }
@@ -224,7 +261,30 @@ impl RemovalBaseline {
             destructive
                 .extend(next.clusters.get(key).and_then(|verb| describe_address_removal(key, *old, *verb)));
         }
+        destructive.extend(self.describe_inventory_removals(next));
         RemovalReport { services, destructive }
+    }
+
+    /// Returns a message for each cluster that stays in use but would lose nodes from its inventory, because
+    /// the new configuration removes its `inventory` key or narrows its `networks`. `self` summarizes the old
+    /// configuration, and `next` the new one.
+    fn describe_inventory_removals(&self, next: &RemovalBaseline) -> Vec<String> {
+        let parse = |networks: &BTreeSet<String>| -> Vec<Prefix> {
+            networks.iter().filter_map(|network| Prefix::parse(network)).collect()
+        };
+        let remaining = self.inventories.iter().filter(|(key, _)| next.clusters.contains_key(*key));
+        remaining
+            .filter_map(|(key, old)| {
+                let Some(new) = next.inventories.get(key).map(parse) else {
+                    return Some(format!("cluster {key} no longer has an inventory"));
+                };
+                let is_covered = |old: &Prefix| {
+                    new.iter().any(|new| new.prefix_len() <= old.prefix_len() && new.contains(old.address()))
+                };
+                let lost = parse(old).into_iter().find(|old| !is_covered(old))?;
+                Some(format!("cluster {key} no longer accepts inventory nodes from all of {lost}"))
+            })
+            .collect()
     }
 }
 
@@ -303,7 +363,7 @@ mod tests {
         RemovalBaseline {
             services: BTreeMap::from([("x.test.".into(), services)]),
             clusters: clusters.iter().map(|(key, nodes)| (Arc::from(*key), [*nodes, 0])).collect(),
-            dynamic: BTreeMap::new(),
+            ..RemovalBaseline::default()
         }
     }
 
