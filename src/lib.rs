@@ -68,8 +68,8 @@
 //! - **Operator request**: `io/admin` authenticates and parses it, and `server/admin` executes it and writes the
 //!   audit log. `server/fleet` replicates it to the other nameservers.
 //! - **Dynamic update** (RFC 2136): `server/dynamic_update` journals and replicates it before it responds.
-//! - **Inventory**: `server/inventory` fetches a cluster's list of nodes, and the publisher applies it without
-//!   a reload.
+//! - **Inventory**: `server/inventory` fetches a cluster's list of nodes, and the publisher applies it
+//!   without a reload.
 //! - **Latency and load**: `server/traffic/balancer` reranks the clusters once a second.
 //!
 //! # Invariants

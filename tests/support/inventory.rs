@@ -115,8 +115,8 @@ pub fn alerting_fixture(server_toml: &str) -> ServerFixture {
 pub fn write_inventory_clusters(fixture: &ServerFixture, source: &str, port: u16) {
     let probe = fixture.backends[2].address;
     let text = format!(
-        "[check.edge]\nkind = \"tcp\"\nport = {port}\ninterval = \"500ms\"\ntimeout = \"1s\"\nfall = 3\nrise = 2\n\
-         [policy.everywhere]\n\
+        "[check.edge]\nkind = \"tcp\"\nport = {port}\ninterval = \"500ms\"\ntimeout = \"1s\"\n\
+         fall = 3\nrise = 2\n[policy.everywhere]\n\
          [cluster.fra]\nplace = [50.11, 8.68]\n\
          [cluster.fra.node]\nfra-1 = {{ addresses = [\"{FRANKFURT_NODE}\"], probe = [\"{probe}\"] }}\n\
          [cluster.sin]\nplace = [1.35, 103.82]\n\

@@ -1,4 +1,4 @@
-//! Parses Prometheus's target groups (`http_sd` and `file_sd`), in which an inventory lists a cluster's nodes.
+//! Parses Prometheus's target groups (`http_sd` and `file_sd`), in which inventories list nodes.
 //!
 //! ```json
 //! [{ "targets": ["192.0.2.11:443"], "labels": { "steerdns_node": "sin-1" } }]

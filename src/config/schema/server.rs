@@ -575,8 +575,8 @@ static HEALTH: TableSchema = TableSchema::new(&[
         "resolvers",
         NonEmptyList(&Text("address:port", "127.0.0.1:53")),
         "",
-        "DNS resolvers used to look up the hostname in a cluster's `target` setting. Defaults to the system \
-         resolvers.",
+        "DNS resolvers used to look up the hostname in a cluster's `target` setting, and the `dns` name of \
+         its `inventory`. Defaults to the system resolvers.",
     ),
 ]);
 

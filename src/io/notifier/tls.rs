@@ -12,7 +12,7 @@ use steerdns_core::base::io_error;
 use steerdns_core::base::tls_client::{ServerTrust, client_config};
 
 /// Performs the TLS handshake on `stream`, offering `protocols` through ALPN. The certificate must be
-/// currently valid for `host`. The TLS configuration is rebuilt on each call, since connections are infrequent.
+/// currently valid for `host`. The TLS configuration is rebuilt on each call, since connections are rare.
 pub(crate) async fn handshake(
     stream: TcpStream,
     host: &str,

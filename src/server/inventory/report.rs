@@ -16,7 +16,10 @@ use steerdns_io::state::{self, MEMBERSHIPS_FILE};
 pub(crate) fn log_membership_event(event: &MembershipEvent, stats: &ServerStats) {
     let MembershipEvent { cluster, added, draining, retained, removed } = event;
     let message = describe_event(event);
-    tracing::info!(target: "steerdns::server::inventory", %cluster, added, draining, retained, removed, "{message}");
+    tracing::info!(
+        target: "steerdns::server::inventory",
+        %cluster, added, draining, retained, removed, "{message}"
+    );
     let details = json!({
         "cluster": &**cluster, "added": added, "draining": draining, "retained": retained, "removed": removed,
     });

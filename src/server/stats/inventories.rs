@@ -126,8 +126,8 @@ impl InventoryStats {
             }
         }
         let records = lock_ignore_poison(&self.0);
-        let help = "Total number of fetches from a cluster's inventory, by `outcome`: `succeeded`, or `failed` \
-                    if the list was unreachable, oversized or invalid.";
+        let help = "Total number of fetches from a cluster's inventory, by `outcome`: `succeeded`, or \
+                    `failed` if the list was unreachable, oversized or invalid.";
         let mut fetches = text.family("steerdns_inventory_fetches_total", MetricKind::Counter, help);
         for (cluster, record) in records.iter() {
             for (outcome, count) in [("succeeded", record.succeeded), ("failed", record.failed)] {
