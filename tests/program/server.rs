@@ -25,6 +25,9 @@ mod file_watcher;
 mod git_sync;
 mod incident_report;
 mod incremental_reload;
+// Only Linux has more than one IPv4 loopback address by default.
+#[cfg(target_os = "linux")]
+mod inventory;
 mod last_good;
 mod listen_addresses;
 mod map_cache;

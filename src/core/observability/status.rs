@@ -5,6 +5,7 @@
 mod cluster;
 mod drain;
 mod drain_tracker;
+mod inventory;
 mod readiness;
 
 use std::borrow::Cow;
@@ -18,6 +19,7 @@ pub use self::cluster::{
 };
 pub use self::drain::{DrainProgress, format_client_count};
 pub use self::drain_tracker::{DrainInputs, DrainTracker, SteeringDrainTiming};
+pub use self::inventory::InventoryStatus;
 pub use self::readiness::Withdrawal;
 use crate::observability::alert::summary::{ActiveProblem, ProblemSummary};
 
@@ -80,6 +82,8 @@ pub struct ServerStatus {
     pub restart_required: Vec<String>,
     /// State files that cannot be written.
     pub unwritten: Vec<FileFaultStatus>,
+    /// The clusters that get their nodes from an inventory.
+    pub inventories: Vec<InventoryStatus>,
     /// Third-party files that are unusable.
     pub unusable: Vec<FileFaultStatus>,
     /// The nameservers of the fleet; `null` if the server is not in a fleet.

@@ -14,6 +14,7 @@ mod fleet;
 mod history;
 mod journal;
 mod lock;
+mod memberships;
 mod mtime;
 mod overrides;
 mod parent_ds;
@@ -57,6 +58,7 @@ pub use journal::{
     read_head_limit, read_journal, rewrite_journal, write_head_limit,
 };
 pub use lock::{StateDirInUse, StateDirLock};
+pub use memberships::{MEMBERSHIPS_FILE, read_memberships, write_memberships};
 pub use mtime::{latest_mtime, record_current_time};
 pub use overrides::{OVERRIDES_FILE, read_overrides, write_overrides};
 pub use parent_ds::{ParentDsExpiry, read_parent_ds, write_parent_ds};
@@ -93,6 +95,7 @@ pub const PERSISTENT_FILES: [&str; 19] = [
     overrides::OVERRIDES_FILE,
     acme_legacy::LEGACY_CHALLENGES_FILE,
     journal::JOURNAL_FILE,
+    MEMBERSHIPS_FILE,
     parent_ds::PARENT_DS_FILE,
     path_baselines::FILE,
     WITHDRAWAL_FILE,
@@ -327,6 +330,7 @@ mod tests {
         assert!(read_verdicts(state_dir, time_at(0)).unwrap_err().to_string().contains(large));
         assert!(read_serials(state_dir).unwrap_err().contains(large));
         assert!(read_alerts(state_dir).unwrap_err().contains(large));
+        assert!(read_memberships(state_dir).unwrap_err().contains(large));
         assert!(read_commits(state_dir).unwrap_err().contains(large));
         assert!(read_legacy_challenges(state_dir, time_at(0)).unwrap_err().contains(large));
         assert!(read_failbacks(state_dir, time_at(0)).unwrap_err().contains(large));

@@ -7,10 +7,10 @@ use std::time::SystemTime;
 
 use super::{
     ALERTS_FILE, COMMITS_FILE, COOKIE_SECRET_FILE, COOKIE_SECRET_LEN, EVICTIONS_FILE, FAILBACKS_FILE,
-    FLEET_COMMANDS_FILE, FLEET_STATE_FILE, LEGACY_CHALLENGES_FILE, SERIALS_FILE, VERDICTS_FILE, demand,
-    parent_ds, path_baselines, read_alerts, read_commits, read_cookie_secret, read_evictions, read_failbacks,
-    read_fleet_commands, read_fleet_state, read_legacy_challenges, read_parent_ds, read_serials,
-    read_verdicts, withdrawal,
+    FLEET_COMMANDS_FILE, FLEET_STATE_FILE, LEGACY_CHALLENGES_FILE, MEMBERSHIPS_FILE, SERIALS_FILE,
+    VERDICTS_FILE, demand, parent_ds, path_baselines, read_alerts, read_commits, read_cookie_secret,
+    read_evictions, read_failbacks, read_fleet_commands, read_fleet_state, read_legacy_challenges,
+    read_memberships, read_parent_ds, read_serials, read_verdicts, withdrawal,
 };
 
 /// A corrupt state file that was found at startup.
@@ -77,6 +77,7 @@ const CHECKED_FILES: [(&str, StateFileCheck, Option<&str>); 14] = [
         None,
     ),
     (EVICTIONS_FILE, |state_dir, _| read_evictions(state_dir).map(drop), None),
+    (MEMBERSHIPS_FILE, |state_dir, _| read_memberships(state_dir).map(drop), None),
     (FLEET_COMMANDS_FILE, |state_dir, _| read_fleet_commands(state_dir).map(drop), None),
     (FLEET_STATE_FILE, |state_dir, _| read_fleet_state(state_dir).map(drop), None),
     (

@@ -2,6 +2,7 @@
 
 pub(crate) mod encrypted;
 pub(crate) mod evictions;
+pub(crate) mod inventories;
 pub(crate) mod listeners;
 mod metrics;
 pub(crate) mod readiness;
@@ -18,6 +19,7 @@ use std::time::{Duration, Instant};
 
 use self::encrypted::EncryptedStats;
 use self::evictions::EvictionStats;
+use self::inventories::InventoryStats;
 use self::listeners::ListenerStats;
 use self::readiness::ReadinessState;
 use self::udp::UdpStats;
@@ -117,6 +119,8 @@ pub struct ServerStats {
     readiness: ReadinessState,
     /// Eviction counters.
     evictions: EvictionStats,
+    /// The fetches from the clusters' inventories.
+    inventories: InventoryStats,
     /// The latest events.
     events: Arc<EventLog>,
     /// dnstap message counters. Only one thread writes this field and the next one.
@@ -181,6 +185,7 @@ impl ServerStats {
             drain_tracker: Mutex::new(DrainTracker::new(now)),
             readiness: ReadinessState::default(),
             evictions: EvictionStats::default(),
+            inventories: InventoryStats::default(),
             events: Arc::default(),
             dnstap: Arc::default(),
             query_log: Default::default(),
@@ -205,6 +210,11 @@ impl ServerStats {
     /// node), by hook and outcome.
     pub(crate) fn evictions(&self) -> &EvictionStats {
         &self.evictions
+    }
+
+    /// Returns the outcomes of the fetches from the external inventories that list the clusters' nodes.
+    pub(crate) fn inventories(&self) -> &InventoryStats {
+        &self.inventories
     }
 
     /// Returns the current DNSSEC problems of signed zones, such as a parent DS record that matches none of

@@ -83,6 +83,8 @@ pub enum AlertKind {
     MeasurementsTooOld,
     /// A GeoIP database, geofeed or RTT table has become unusable. Its last good contents stay in use.
     SourceUnusable,
+    /// A cluster's inventory is unreachable, or its list of nodes is oversized or invalid.
+    InventoryUnusable,
     /// The state directory cannot be written: a restart would lose changes.
     StateUnwritten,
     /// A parent zone has DS records for a signed zone, but none matches its keys, so validators reject every
@@ -145,7 +147,7 @@ pub enum AlertKind {
 
 impl AlertKind {
     /// All kinds except [`AlertKind::Test`].
-    pub const ALL: [AlertKind; 49] = [
+    pub const ALL: [AlertKind; 50] = [
         AlertKind::AllDown,
         AlertKind::NamesDown,
         AlertKind::VantageInDoubt,
@@ -169,6 +171,7 @@ impl AlertKind {
         AlertKind::DatabaseTooOld,
         AlertKind::MeasurementsTooOld,
         AlertKind::SourceUnusable,
+        AlertKind::InventoryUnusable,
         AlertKind::StateUnwritten,
         AlertKind::ZoneUntrusted,
         AlertKind::KeysUnusable,
@@ -223,6 +226,7 @@ impl AlertKind {
             AlertKind::DatabaseTooOld => "DatabaseTooOld",
             AlertKind::MeasurementsTooOld => "MeasurementsTooOld",
             AlertKind::SourceUnusable => "SourceUnusable",
+            AlertKind::InventoryUnusable => "InventoryUnusable",
             AlertKind::StateUnwritten => "StateUnwritten",
             AlertKind::ZoneUntrusted => "ZoneUntrusted",
             AlertKind::KeysUnusable => "KeysUnusable",
@@ -278,6 +282,7 @@ impl AlertKind {
             | AlertKind::DatabaseTooOld
             | AlertKind::MeasurementsTooOld
             | AlertKind::SourceUnusable
+            | AlertKind::InventoryUnusable
             | AlertKind::StateUnwritten
             | AlertKind::KeysUnusable
             | AlertKind::NameserverAlone
@@ -334,6 +339,7 @@ impl AlertKind {
                 | AlertKind::ReloadRefused
                 | AlertKind::RepositoryUnreached
                 | AlertKind::SourceUnusable
+                | AlertKind::InventoryUnusable
                 | AlertKind::StateUnwritten
                 | AlertKind::KeysUnusable
                 | AlertKind::NameserverAlone
