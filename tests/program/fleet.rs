@@ -134,6 +134,33 @@ fn withdrawal_is_not_replicated() {
 }
 
 #[test]
+fn nameserver_that_restarts_behind_its_earlier_clock_is_accepted_again() {
+    let mut fleet = TestFleet::start(2, "");
+    assert!(fleet.servers.pop().unwrap().stop().success());
+    let path = fleet.fixture.path("ns2/state/fleet-life.json");
+    let saved = std::fs::read_to_string(&path).unwrap();
+    let mut ahead: Value = serde_json::from_str(&saved).unwrap();
+    ahead["clock"] = json!((unix_now().as_secs() + 5 * 3600) * 1_000_000);
+    std::fs::write(&path, ahead.to_string()).unwrap();
+    // A drain that reaches ns1 proves that ns1 accepts the values of this run of ns2.
+    let drain_on_ns2 = |fleet: &TestFleet, target: &str, addresses: &[&str]| {
+        wait_until("ns2 has joined", || !fetch_status(&fleet.servers[1])["fleet"].is_null());
+        fleet.servers[1].cli_stdout(&["drain", target, "--why", "disk"]);
+        fleet.wait_for_answers(addresses);
+    };
+    fleet.servers.push(ServerProcess::start(&fleet.config_path(2)));
+    drain_on_ns2(&fleet, "sin-1", &["192.0.2.12"]);
+
+    // ns2 crashes, and the later clock is lost from its state file.
+    drop(fleet.servers.pop());
+    std::fs::write(&path, saved).unwrap();
+    fleet.servers.push(ServerProcess::start(&fleet.config_path(2)));
+    drain_on_ns2(&fleet, "sin-2", &["203.0.113.11"]);
+    fleet.servers[1].wait_for_log(0, "advanced this nameserver's logical clock");
+    fleet.wait_until_converged();
+}
+
+#[test]
 fn drain_waits_for_a_nameserver_that_lacks_the_override() {
     let mut fleet = TestFleet::start(2, "");
     fleet.wait_for_answers(&["192.0.2.11", "192.0.2.12"]);

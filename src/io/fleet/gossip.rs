@@ -21,6 +21,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv6Addr, SocketAddr};
 use std::panic::catch_unwind;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -31,7 +32,9 @@ use chitchat::{
 };
 use tokio::sync::{Mutex, mpsc};
 
+use super::credentials::FleetSigner;
 use super::direct_push;
+use super::members::restamp_values;
 use super::mesh::PeerMessage;
 use super::oversized::OversizedSkipper;
 use steerdns_core::base::lock::lock_ignore_poison;
@@ -116,11 +119,16 @@ pub enum GossipPriority {
 enum EngineRequest {
     Publish { key: String, value: String, priority: GossipPriority },
     SyncWith(Arc<str>),
+    Restart { signer: FleetSigner, first_stamp: u64, clock: u64 },
 }
 
 /// A handle for publishing this server's values to the fleet.
 #[derive(Clone, Debug)]
-pub struct GossipHandle(mpsc::UnboundedSender<EngineRequest>);
+pub struct GossipHandle {
+    requests: mpsc::UnboundedSender<EngineRequest>,
+    /// The generation of the running engine.
+    generation: Arc<AtomicU64>,
+}
 
 impl GossipHandle {
     /// Starts exchanging key-value state with the other nameservers through gossip, as the server `name`, and
@@ -133,20 +141,34 @@ impl GossipHandle {
         sinks: GossipSinks,
     ) -> GossipHandle {
         let (requests, request_rx) = mpsc::unbounded_channel();
-        tokio::spawn(supervise_engine(name, generation, transport, sinks, requests.downgrade(), request_rx));
-        GossipHandle(requests)
+        let generation = Arc::new(AtomicU64::new(generation));
+        let (shared, weak) = (Arc::clone(&generation), requests.downgrade());
+        tokio::spawn(supervise_engine(name, shared, transport, sinks, weak, request_rx));
+        GossipHandle { requests, generation }
     }
 
     /// Publishes a value to the other servers. An entry longer than [`MAX_ENTRY_LEN`] is rejected and logged,
     /// and the previous value stays.
     pub fn publish(&self, key: impl Into<String>, value: String, priority: GossipPriority) {
         // This fails only during shutdown.
-        let _ = self.0.send(EngineRequest::Publish { key: key.into(), value, priority });
+        let _ = self.requests.send(EngineRequest::Publish { key: key.into(), value, priority });
     }
 
     /// Starts a gossip round with server `name` immediately.
     pub fn sync_with(&self, name: &Arc<str>) {
-        let _ = self.0.send(EngineRequest::SyncWith(Arc::clone(name)));
+        let _ = self.requests.send(EngineRequest::SyncWith(Arc::clone(name)));
+    }
+
+    /// Returns the number that identifies the current run of the gossip engine to the other nameservers.
+    pub fn generation(&self) -> u64 {
+        self.generation.load(Ordering::Relaxed)
+    }
+
+    /// Restarts the gossip engine with a generation (the number that identifies one run) above `clock`, and
+    /// publishes all values again, signed by `signer` with version numbers from `first_stamp`. Peers then
+    /// accept the values even if they ignored them as outdated before.
+    pub fn restart_ahead(&self, signer: FleetSigner, first_stamp: u64, clock: u64) {
+        let _ = self.requests.send(EngineRequest::Restart { signer, first_stamp, clock });
     }
 }
 
@@ -158,11 +180,11 @@ fn synthetic_address(name: &str) -> SocketAddr {
 }
 
 /// Runs the gossip engine (the chitchat library), which exchanges state with the other nameservers, until all
-/// handles are dropped. Restarts it if it fails or its state grows too large, each time with a higher
-/// `generation`, the number that identifies one run of the engine.
+/// handles are dropped. Restarts it on request, if it fails or if its state grows too large, each time with a
+/// higher generation, the number that identifies one run of the engine, which it stores in `last_generation`.
 async fn supervise_engine(
     name: Arc<str>,
-    mut generation: u64,
+    last_generation: Arc<AtomicU64>,
     GossipTransport { send, broadcast, disconnect, inbox }: GossipTransport,
     sinks: GossipSinks,
     requests: mpsc::WeakUnboundedSender<EngineRequest>,
@@ -182,7 +204,7 @@ async fn supervise_engine(
     }));
     let mut local = LocalValues::default();
     loop {
-        generation += 1;
+        let generation = last_generation.fetch_add(1, Ordering::Relaxed) + 1;
         let values = local.values.iter().map(|(key, value)| (key.clone(), value.clone())).collect();
         let engine = match spawn_chitchat(chitchat_config(&name, generation), values, &transport).await {
             Ok(engine) => engine,
@@ -203,6 +225,8 @@ async fn supervise_engine(
                 }
             })
         };
+        // After a restart, the engine has no peers of its own.
+        transport.0.known_peers().iter().for_each(|name| _ = engine.gossip(synthetic_address(name)));
         let ended = engine.termination_watcher();
         tokio::select! {
             ended = ended => {
@@ -216,7 +240,12 @@ async fn supervise_engine(
                 );
                 engine.abort();
             }
-            () = handle_requests(&engine, &mut request_rx, &mut local, &transport.0, &broadcast) => return,
+            restart = handle_requests(&engine, &mut request_rx, &mut local, &transport.0, &broadcast) => {
+                let Some(clock) = restart else { return };
+                last_generation.fetch_max(clock, Ordering::Relaxed);
+                engine.abort();
+                continue;
+            }
         }
         drop(listener);
         tokio::time::sleep(RESTART_DELAY).await;
@@ -265,17 +294,18 @@ impl LocalValues {
 }
 
 /// Runs the loop that handles requests to the gossip `engine`: to publish a value to the other nameservers,
-/// or to start a gossip round with one of them. Ends when the last [`GossipHandle`] is dropped.
+/// or to start a gossip round with one of them. Returns the clock value that the next generation must exceed
+/// if a restart is requested, or `None` when the last [`GossipHandle`] is dropped.
 async fn handle_requests(
     engine: &ChitchatHandle,
     request_rx: &mut mpsc::UnboundedReceiver<EngineRequest>,
     local: &mut LocalValues,
     shared: &TransportState,
     broadcast: &BroadcastFn,
-) {
+) -> Option<u64> {
     let (mut requests, mut fanout_start) = (Vec::new(), 0);
     while request_rx.recv_many(&mut requests, 1000).await > 0 {
-        let (mut entries, mut is_any_urgent) = (Vec::new(), false);
+        let (mut entries, mut is_any_urgent, mut restart_clock) = (Vec::new(), false, None);
         let mut frames = direct_push::PushFrameBuilder::new(engine.chitchat_id().generation_id);
         for request in requests.drain(..) {
             match request {
@@ -294,7 +324,16 @@ async fn handle_requests(
                     shared.register_peer(&name);
                     let _ = engine.gossip(synthetic_address(&name));
                 }
+                EngineRequest::Restart { signer, first_stamp, clock } => {
+                    local.values.extend(std::mem::take(&mut entries));
+                    restamp_values(&signer, &mut local.values, first_stamp);
+                    restart_clock = Some(clock);
+                }
             }
+        }
+        if restart_clock.is_some() {
+            local.values.extend(entries);
+            return restart_clock;
         }
         if entries.is_empty() {
             continue;
@@ -317,6 +356,7 @@ async fn handle_requests(
             }
         }
     }
+    None
 }
 
 /// Builds the gossip configuration for the server `name`, with a synthetic address and no seed nodes.

@@ -4,13 +4,14 @@
 //! that a server writes, which prevents replay of old values. A value too long for gossip is split into
 //! parts, each under its own key.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 
+use super::clock_report::ClockReport;
 use super::credentials::{Base64Bytes, FleetCredentials, FleetSigner, is_valid_signature};
 use super::gossip::{GossipEntry, MAX_ENTRY_LEN};
 use super::member_state::MemberState;
@@ -80,6 +81,27 @@ pub fn sign_and_split_value(
     parts.iter().enumerate().map(part).collect()
 }
 
+/// Signs this server's published gossip `values` (wire forms by key) again, with consecutive version numbers
+/// from `first_stamp`. The values keep their order, and the parts of a split value keep a common number.
+pub fn restamp_values(signer: &FleetSigner, values: &mut BTreeMap<String, String>, first_stamp: u64) {
+    let stamps = values.values().filter_map(|signed| Some(split_signed_value(signed)?.0));
+    let stamps: BTreeSet<u64> = stamps.collect();
+    let new_stamps: BTreeMap<u64, u64> = stamps.into_iter().zip(first_stamp..).collect();
+    for (key, signed) in values {
+        if let Some((stamp, _, value)) = split_signed_value(signed) {
+            *signed = sign_value(signer, key, new_stamps[&stamp], value);
+        }
+    }
+}
+
+/// Splits the wire form of a gossip value into its version number, its base64 signature and the value.
+/// Returns `None` for text in another form, such as a certificate.
+fn split_signed_value(signed_value: &str) -> Option<(u64, &str, &str)> {
+    let (stamp, rest) = signed_value.split_once(' ')?;
+    let (signature, value) = rest.split_once(' ')?;
+    Some((u64::from_str_radix(stamp, 16).ok()?, signature, value))
+}
+
 /// Builds the text that is signed for a gossip value. It binds the value to the publishing server `owner`,
 /// its key and its version number `stamp`.
 fn signing_input(owner: &str, key: &str, stamp: u64, value: &str) -> String {
@@ -91,6 +113,10 @@ fn signing_input(owner: &str, key: &str, stamp: u64, value: &str) -> String {
 pub struct FleetMember {
     /// The engine generation of the server's latest value; see [`GossipEntry`].
     generation: u64,
+    /// The highest stamp of any value that was accepted from the server.
+    highest_stamp: u64,
+    /// The latest run of the server that started behind the logical clock of an earlier run, if any.
+    pub clock_report: Option<ClockReport>,
     certificate: Base64Bytes,
     /// Values that arrived before the certificate, by key. The next field is their total size.
     unverified: BTreeMap<String, String>,
@@ -139,6 +165,21 @@ impl FleetMember {
         &self.certificate
     }
 
+    /// Notes which run of this peer's gossip engine wrote a value under `key`; `generation` is the logical
+    /// clock at the start of that run. Returns whether it is the newest run, whose values count. Sets
+    /// [`FleetMember::clock_report`] if the run started behind a clock value that the peer has already used.
+    fn track_generation(&mut self, generation: u64, key: &str) -> bool {
+        let used_clock = self.generation.max(self.highest_stamp);
+        // Values of ended runs are relayed too, but only a live run keeps sending heartbeats.
+        let may_be_live =
+            generation > self.generation || generation < self.generation && key == HEARTBEAT_KEY;
+        if may_be_live && generation <= used_clock {
+            self.clock_report = Some(ClockReport { generation, used_clock });
+        }
+        self.generation = self.generation.max(generation);
+        generation == self.generation
+    }
+
     /// Buffers a signed gossip value that cannot be verified yet because this peer's certificate has not
     /// arrived. Drops it if the buffer is full.
     fn buffer_unverified(&mut self, key: &str, signed_value: &str) {
@@ -167,6 +208,7 @@ impl FleetMember {
             return false;
         }
         self.value_bytes = total_bytes;
+        self.highest_stamp = self.highest_stamp.max(stamp);
         self.values.insert(key.to_owned(), (stamp, Arc::clone(value)));
         self.state.apply_value(key, value);
         true
@@ -257,10 +299,9 @@ impl MemberTable {
             return None;
         }
         let member = self.0.entry(Arc::clone(owner)).or_default();
-        if *generation < member.generation {
+        if !member.track_generation(*generation, key) {
             return None;
         }
-        member.generation = *generation;
         if key == CERTIFICATE_KEY {
             let certificate = Base64Bytes::from_base64(signed_value)?;
             let is_authentic =
@@ -275,9 +316,7 @@ impl MemberTable {
             member.buffer_unverified(key, signed_value);
             return None;
         }
-        let (stamp, rest) = signed_value.split_once(' ')?;
-        let (signature, value) = rest.split_once(' ')?;
-        let stamp = u64::from_str_radix(stamp, 16).ok()?;
+        let (stamp, signature, value) = split_signed_value(signed_value)?;
         if !member.is_fresh_stamp(key, stamp, now) {
             return None;
         }
@@ -365,6 +404,41 @@ mod tests {
             member.is_alive(start + Duration::from_secs(4)) && !member.is_alive(start + LIVENESS_TIMEOUT)
         );
         assert_eq!(member.raw_value(HEARTBEAT_KEY).map(|value| &**value), Some("1000200"));
+    }
+
+    #[test]
+    fn run_that_starts_behind_an_earlier_clock_is_reported_and_accepted_after_restamping() {
+        let (own, now) = (FleetCredentials::create_fleet("ns1").unwrap(), Instant::now());
+        let other = own.issue_credentials("ns2").unwrap();
+        let signer = other.signer().unwrap();
+        // The earlier run's clock was ahead from its start, or jumped ahead later.
+        for (earlier_generation, earlier_stamp) in [(9000, 9001), (100, 9001)] {
+            let mut members = MemberTable::default();
+            let mut receive = |generation, key: &str, value: &str| {
+                let (owner, key, value) = ("ns2".into(), key.to_owned(), value.to_owned());
+                let entry = GossipEntry { owner, generation, key, value };
+                let is_accepted = members.receive_entry(&own, &entry, 0, now).is_some();
+                (is_accepted, members.get("ns2").unwrap().clock_report)
+            };
+            let heartbeat = |stamp| sign_value(&signer, HEARTBEAT_KEY, stamp, "0");
+            receive(earlier_generation, CERTIFICATE_KEY, &certificate_base64(&other));
+            assert_eq!(receive(earlier_generation, HEARTBEAT_KEY, &heartbeat(earlier_stamp)), (true, None));
+            let report = Some(ClockReport { generation: 200, used_clock: 9001 });
+            assert_eq!(receive(200, HEARTBEAT_KEY, &heartbeat(201)), (false, report));
+
+            let mut values = BTreeMap::from([
+                (CERTIFICATE_KEY.to_owned(), certificate_base64(&other)),
+                (HEARTBEAT_KEY.to_owned(), heartbeat(201)),
+                ("a".to_owned(), sign_value(&signer, "a", 250, "x y")),
+            ]);
+            restamp_values(&signer, &mut values, 9002);
+            assert_eq!(values[CERTIFICATE_KEY], certificate_base64(&other));
+            let (stamp, _, value) = split_signed_value(&values["a"]).unwrap();
+            assert_eq!((stamp, value), (9003, "x y"));
+            for key in [HEARTBEAT_KEY, "a"] {
+                assert_eq!(receive(9500, key, &values[key]), (true, report), "no report about the new run");
+            }
+        }
     }
 
     #[test]

@@ -9,6 +9,7 @@
 //! rpc               requests to one connected server, and its replies
 //! oversized         skips values that are too long to gossip
 //! members           each server's values, after signature verification; liveness
+//! clock_report      lets a restarted server catch up with its own earlier logical clock
 //! member_state      the parsed state that each server publishes about itself
 //! notification_log  which server has delivered which notifications to the alert receivers
 //! commands          operator commands, signed by the server that received them
@@ -20,6 +21,7 @@
 //! through [`mesh`], and each value is signed by its author. A server can relay the values of others but
 //! cannot modify them.
 
+pub mod clock_report;
 pub mod command_store;
 pub mod commands;
 pub mod credentials;

@@ -7,6 +7,7 @@
 //!
 //! | module | purpose |
 //! | --- | --- |
+//! | `clock_recovery` | restarts with a logical clock that is behind |
 //! | `consistency` | what each server serves, for `/status`, metrics and alerts |
 //! | `dedup` | which server sends an alert |
 //! | `evictions` | which server evicts the clients of a node |
@@ -19,6 +20,7 @@
 //! `join` has written them.
 #![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
+mod clock_recovery;
 mod consistency;
 pub(crate) mod dedup;
 mod evictions;
@@ -38,7 +40,7 @@ mod votes;
 use std::collections::HashMap;
 use std::io;
 use std::path::Path;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
 use tokio::net::TcpListener;
@@ -88,6 +90,9 @@ pub(crate) struct Fleet {
     /// [`SignedCommand`](steerdns_io::fleet::commands::SignedCommand) is applied and recorded in the
     /// [`CommandStore`].
     command_lock: tokio::sync::Mutex<()>,
+    /// Held shared from stamping a value until gossip has it, and exclusively while all values are stamped
+    /// again, so that no value with an outdated stamp follows.
+    publish_lock: RwLock<()>,
     /// Held while a peer's DNSSEC key is written to disk.
     key_write_lock: Arc<Mutex<()>>,
     /// Signals that values have arrived from peers. Wakes tasks that wait for a command to propagate.
@@ -260,6 +265,7 @@ async fn run_event_loop(
             ..FleetView::default()
         }),
         command_lock: tokio::sync::Mutex::default(),
+        publish_lock: RwLock::default(),
         key_write_lock: Arc::default(),
         gossip_received: watch::channel(()).0,
         faults: Arc::clone(&handle.faults),
@@ -371,6 +377,7 @@ impl Fleet {
 
     /// Signs `value` and gossips it under `key` to all fleet peers. A long value is split into parts.
     fn publish(&self, key: &str, value: &str, priority: GossipPriority) {
+        let _shared = self.publish_lock.read().unwrap_or_else(PoisonError::into_inner);
         let timestamp = self.next_timestamp();
         for (key, value) in sign_and_split_value(&self.signer, key, timestamp, value) {
             self.gossip.publish(key, value, priority);
@@ -418,6 +425,8 @@ impl Fleet {
     /// Also renews certificates, persists the fleet state, and dials unconnected peers.
     async fn send_heartbeat(&self, tracker: &mut votes::PublishTracker) {
         self.publish(HEARTBEAT_KEY, &unix_now().as_millis().to_string(), GossipPriority::Immediate);
+        self.publish_clock_reports();
+        self.recover_clock(tracker);
         self.publish_summary(tracker).await;
         self.publish_dnssec_keys(tracker).await;
         if tracker.renewal_checked_at.is_none_or(|time| time.elapsed() >= RENEWAL_CHECK_INTERVAL) {

@@ -37,6 +37,8 @@ pub(super) struct PublishTracker {
     pub(super) persisted_at: Option<Instant>,
     /// The number of members, and the upgraded ones, when the state was last persisted.
     pub(super) persisted_members: (usize, std::collections::BTreeSet<Arc<str>>),
+    /// When the logical clock was last advanced because a peer reported that it was behind.
+    pub(super) clock_recovered_at: Option<Instant>,
     /// When certificates were last checked for renewal.
     pub(super) renewal_checked_at: Option<Instant>,
     /// The modification time of each DNSSEC key when it was last published, by key name.
