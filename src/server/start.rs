@@ -46,6 +46,7 @@ use crate::listeners::slow_path;
 use crate::listeners::xdp::drop_capabilities;
 use crate::process::clock_check;
 use crate::process::file_budget::raise_open_file_limit;
+use crate::process::kubernetes;
 #[cfg(unix)]
 use crate::process::privileges::{drop_privileges, log_security_warnings};
 use crate::process::threads::{
@@ -157,8 +158,8 @@ pub fn start_with_early_server(
     stats.set_geo_sources(sources, databases);
     stats.set_unusable_files(unusable.clone());
     let config = Arc::new(config);
-    let fleet_name = config.fleet.as_ref().map(|fleet| &*fleet.value.name);
-    let store = JournalStore::open(&config.state, fleet_name, &stats);
+    let fleet_name = config.fleet.as_ref().map(|fleet| fleet::identity::member_name(&fleet.value));
+    let store = JournalStore::open(&config.state, fleet_name.as_deref(), &stats);
     let (mut publisher, wall_clock) =
         restore_publisher(plan, &lock_ignore_poison(&store.journal), &config, &stats);
     let now = Instant::now();
@@ -192,7 +193,7 @@ pub fn start_with_early_server(
         shutdown,
     };
     let ServerContext { snapshot_cell, stats, requests, audit_log, state_dir, shutdown, .. } = &context;
-    let fleet = FleetHandle::default();
+    let fleet = FleetHandle::new(&config);
     let updates = UpdateService::new(&context, fleet.clone());
     let handle = ServerHandle { context: context.clone(), fleet, updates: updates.clone() };
     let world_map = Arc::new(WorldMapBuilder::new(snapshot_cell, stats));
@@ -381,6 +382,7 @@ fn apply_stored_state(
     state_writer: &Arc<StateWriter>,
     stats: &ServerStats,
 ) -> (KeyManager, Arc<SerialStore>, LocalCookieSecret) {
+    kubernetes::restore_key_permissions(&loaded.server.state);
     let key_manager = KeyManager::new(&loaded.server);
     key_manager.update_clock_skew(stats);
     if let Err(errors) = key_manager.attach_signers(&mut loaded.plan, None) {
@@ -421,8 +423,16 @@ fn spawn_background_tasks(
     ));
     if let Some(settings) = &config.fleet {
         let git_interval = config.git.as_ref().map_or(Duration::ZERO, |git| git.value.interval);
-        control.spawn(fleet::run_fleet(context.clone(), fleet.clone(), settings.value.clone(), git_interval));
+        control.spawn(fleet::run_fleet(
+            context.clone(),
+            fleet.clone(),
+            settings.value.clone(),
+            git_interval,
+            reloader.alert_inputs.subscribe(),
+        ));
         control.spawn(initial_sync::monitor_sync(context.clone(), fleet.clone(), settings.value.peers.len()));
+    } else if kubernetes::is_in_pod() {
+        control.spawn(kubernetes::warn_about_unshared_state(Arc::clone(snapshot_cell)));
     }
     let sources = zone_export::source_addresses(addresses);
     control.spawn(secondary_monitor::monitor_secondaries(

@@ -106,6 +106,17 @@ fn read_server_config(config: &ConfigArgs) -> Result<ServerConfig, String> {
     })
 }
 
+/// Fails if this server issues its own fleet certificate with a CA key that all members share, because it
+/// would replace any other credentials at its next start.
+fn reject_shared_ca_key(server: &ServerConfig) -> Result<(), String> {
+    if server.fleet.as_ref().is_some_and(|fleet| fleet.value.ca_key_file.is_some()) {
+        return Err("this nameserver joins its fleet automatically because `[fleet] ca_key_file` is set; \
+                    remove that key to use `fleet init` or `fleet join`"
+            .into());
+    }
+    Ok(())
+}
+
 /// Checks that `name` is valid as the name of a nameserver in a fleet (a group of servers that share state):
 /// letters, digits and hyphens, as in `ns1`.
 fn validate_server_name(name: &str) -> Result<(), String> {
@@ -135,13 +146,15 @@ fn save_credentials(server: &ServerConfig, credentials: &FleetCredentials) -> Re
 /// the text to print. `name` defaults to the server's name in `[fleet]`.
 fn init_fleet(name: Option<String>, config: &ConfigArgs) -> Result<String, String> {
     let server = read_server_config(config)?;
+    reject_shared_ca_key(&server)?;
     if let Ok(existing) = read_credentials(&server.state) {
         return Err(format!(
             "this nameserver is already a member of a fleet, under the name `{}`",
             existing.name
         ));
     }
-    let configured_name = server.fleet.as_ref().map(|fleet| fleet.value.name.to_string());
+    let configured_name =
+        server.fleet.as_ref().and_then(|fleet| fleet.value.name.as_deref()).map(str::to_owned);
     let name = name
         .or(configured_name)
         .ok_or("missing nameserver name: specify it with --name, as in `--name ns1`")?;
@@ -186,6 +199,7 @@ fn add_member(name: &str, config: &ConfigArgs) -> Result<String, String> {
 /// standard input if it is `-`. Returns the text to print. `replace` allows leaving another fleet.
 fn join_fleet(mut line: String, replace: bool, config: &ConfigArgs) -> Result<String, String> {
     let server = read_server_config(config)?;
+    reject_shared_ca_key(&server)?;
     if line == "-" {
         line.clear();
         // Read one line, so that a terminal user does not have to send EOF.
@@ -217,12 +231,11 @@ fn fleet_config_hint(
     peer: Option<&str>,
     config: &ConfigArgs,
 ) -> String {
-    match &server.fleet {
-        Some(fleet) if *fleet.value.name == *name => String::new(),
-        Some(fleet) => format!(
-            "`[fleet] name` in {} is `{}`; change it to `{name}`\n",
-            config.path().display(),
-            fleet.value.name
+    match server.fleet.as_ref().map(|fleet| fleet.value.name.as_deref().unwrap_or_default()) {
+        Some(configured) if configured == name => String::new(),
+        Some(configured) => format!(
+            "`[fleet] name` in {} is `{configured}`; change it to `{name}`\n",
+            config.path().display()
         ),
         None => {
             let peers = match peer {

@@ -196,7 +196,8 @@ impl ManagedZone {
             false => Ok(keys),
             true => Err(format!(
                 "zone {} has no keys yet. If the zone was previously signed, import or restore its keys; \
-                 otherwise, set `sign = true` and reload the server to generate new keys",
+                 otherwise, set `sign = true` and reload the server to generate new keys. In a fleet, \
+                 that takes a majority of the nameservers; see `steerdns status`",
                 self.origin
             )),
         }

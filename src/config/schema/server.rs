@@ -668,10 +668,20 @@ static GIT: TableSchema = TableSchema::new(&[
 ]);
 
 static FLEET: TableSchema = TableSchema::new(&[
-    required_key(
+    required_key_unless(
         "name",
+        &["ca_key_file"],
         Text("DNS label", "ns1"),
-        "Name of this nameserver in the fleet. The name must match the one in its fleet certificate.",
+        "Name of this nameserver in the fleet. The name must match the one in its fleet certificate. With \
+         `ca_key_file`, the default is the first label of the hostname.",
+    ),
+    optional_key(
+        "ca_key_file",
+        Text("path", "fleet-ca.pem"),
+        "",
+        "File that contains a CA key shared by all fleet members, as an ECDSA P-256 key in PKCS #8 PEM \
+         format. Each member issues its own certificate, so no join tokens are needed. `listen` must be \
+         set, and `peers` must list every member once.",
     ),
     optional_key(
         "region",

@@ -2,6 +2,7 @@
 //! clusters.toml (their locations).
 
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use crate::clusters::location::parse_location;
@@ -14,8 +15,11 @@ use steerdns_core::topology::geo::location::GeoPoint;
 /// This server's identity in the fleet, and how it reaches its peers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FleetConfig {
-    /// The name of this server: one label.
-    pub name: Arc<str>,
+    /// The name of this server: one label. `None` means the first label of the hostname.
+    pub name: Option<Arc<str>>,
+    /// The file with the CA key that all servers share. If set, this server issues its own certificate, and
+    /// `peers` lists the whole fleet.
+    pub ca_key_file: Option<PathBuf>,
     /// The region of this server. All servers without a region form one region.
     pub region: Option<Arc<str>>,
     /// The address that peers connect to; `None` if this server only makes outbound connections.
@@ -57,14 +61,20 @@ pub(super) fn parse_fleet(
     diagnostics: &mut Vec<Diagnostic>,
 ) -> SpannedValue<FleetConfig> {
     let span = table.span().clone();
-    let name = table.take_required("name", diagnostics).and_then(|value| value.parse_label(diagnostics));
+    let ca_key = table.take("ca_key_file");
+    let name = if ca_key.is_some() { table.take("name") } else { table.take_required("name", diagnostics) };
+    let name = name.and_then(|value| value.parse_label(diagnostics)).map(|name| name.value);
+    let ca_key_file = ca_key.as_ref().and_then(|value| value.parse_path(diagnostics)).map(|path| path.value);
     let region =
         table.take("region").and_then(|value| value.parse_label(diagnostics)).map(|region| region.value);
     let listen = table.take("listen").and_then(|value| parse_listen_address(&value, diagnostics));
     let peers = table.take("peers").map(|value| value.parse_list(diagnostics)).unwrap_or_default();
     let peers: Vec<Arc<str>> = peers.iter().filter_map(|value| parse_peer(value, diagnostics)).collect();
     table.finish(diagnostics);
-    if listen.is_none() && peers.is_empty() {
+    if let Some(value) = ca_key.filter(|_| listen.is_none() || peers.is_empty()) {
+        let diagnostic = Diagnostic::error(value.key_span, "`ca_key_file` requires `listen` and `peers`");
+        diagnostics.push(diagnostic.with_hint("set `listen`, and list every fleet member once in `peers`"));
+    } else if listen.is_none() && peers.is_empty() {
         let diagnostic = Diagnostic::warning(
             span.clone(),
             "`[fleet]` has neither `listen` nor `peers`, so this nameserver runs standalone",
@@ -74,8 +84,7 @@ pub(super) fn parse_fleet(
              and set `peers` on the other nameservers",
         ));
     }
-    let name = name.map_or_else(|| Arc::from(""), |name| name.value);
-    SpannedValue { value: FleetConfig { name, region, listen, peers }, span }
+    SpannedValue { value: FleetConfig { name, ca_key_file, region, listen, peers }, span }
 }
 
 /// Parses the address of another steerdns nameserver in `[fleet]`: `host:port`, where the host is a name or

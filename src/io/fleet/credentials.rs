@@ -3,7 +3,8 @@
 //!
 //! The first server creates the CA and holds its key. It issues the certificates of all other servers and
 //! renews them long before they expire; they receive the new ones through gossip. A renewed certificate has
-//! the same key, so existing signatures stay valid.
+//! the same key, so existing signatures stay valid. Alternatively, all servers share the CA key, and each
+//! issues its own certificate.
 #![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
 use std::collections::BTreeSet;
@@ -82,7 +83,7 @@ pub struct FleetCredentials {
     pub name: Arc<str>,
     /// The CA certificate.
     pub authority: Base64Bytes,
-    /// The CA's private key. Present only on the server that created the fleet.
+    /// The CA's private key. Present only on the server that created the fleet, unless all servers share it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub authority_key: Option<Base64Bytes>,
     /// The server's certificate.
@@ -114,7 +115,35 @@ impl FleetCredentials {
     /// Fails if the system's random number generator is unavailable.
     pub fn create_fleet(name: &str) -> Result<FleetCredentials, CredentialsError> {
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(|error| error.to_string())?;
-        let authority = ca_params()?.self_signed(&key).map_err(|error| error.to_string())?;
+        FleetCredentials::from_ca_key(name, &key)
+    }
+
+    /// Returns the credentials of the server `name` in the fleet whose members all have the CA key `pem`, an
+    /// ECDSA P-256 key in PKCS #8 PEM format. Returns `stored`, the credentials of the previous run, if they
+    /// are for the same name and CA key, and otherwise issues new ones.
+    ///
+    /// # Errors
+    /// Fails if `pem` is not such a key, or `name` is not a valid server name.
+    pub fn from_shared_ca_key(
+        name: &str,
+        pem: &str,
+        stored: Option<&FleetCredentials>,
+    ) -> Result<FleetCredentials, CredentialsError> {
+        let key = KeyPair::from_pkcs8_pem_and_sign_algo(pem, &PKCS_ECDSA_P256_SHA256).map_err(|_| {
+            "expected an ECDSA P-256 private key in PKCS #8 PEM format; create one with `openssl genpkey \
+             -algorithm EC -pkeyopt ec_paramgen_curve:P-256`"
+        })?;
+        let issued = FleetCredentials::from_ca_key(name, &key)?;
+        let is_reusable = |stored: &&FleetCredentials| {
+            stored.name == issued.name && stored.authority_key == issued.authority_key
+        };
+        Ok(stored.filter(is_reusable).cloned().unwrap_or(issued))
+    }
+
+    /// Creates the certificate of a fleet CA with the private `key`, and issues credentials for the server
+    /// `name` that include that key. CA certificates for the same key are interchangeable.
+    fn from_ca_key(name: &str, key: &KeyPair) -> Result<FleetCredentials, CredentialsError> {
+        let authority = ca_params()?.self_signed(key).map_err(|error| error.to_string())?;
         let founder = FleetCredentials {
             name: "".into(),
             authority: Base64Bytes(authority.der().to_vec()),
@@ -419,6 +448,22 @@ mod tests {
         let outsider = FleetCredentials::create_fleet("ns2").unwrap();
         assert!(first.verify_member(&outsider.certificate).is_none());
         assert!(first.verify_member(&Base64Bytes(vec![0x30, 0x82, 0xff])).is_none());
+    }
+
+    #[test]
+    fn servers_with_a_shared_ca_key_accept_each_other() {
+        let new_key = || KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).unwrap().serialize_pem();
+        let (key, issue) = (new_key(), FleetCredentials::from_shared_ca_key);
+        let [first, second] = ["ns1", "ns2"].map(|name| issue(name, &key, None).unwrap());
+        assert_eq!(first.verify_member(&second.certificate).unwrap().name, "ns2".into());
+        assert_eq!(issue("ns1", &key, Some(&first)).unwrap(), first);
+        assert_eq!(issue("ns3", &key, Some(&first)).unwrap().name, "ns3".into());
+        let rotated = issue("ns1", &new_key(), Some(&first)).unwrap();
+        assert!(second.verify_member(&rotated.certificate).is_none());
+        let other_curve = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P384_SHA384).unwrap().serialize_pem();
+        for invalid in ["", "secret", &key[..key.len() / 2], &other_curve] {
+            assert!(issue("ns1", invalid, None).unwrap_err().contains("openssl genpkey"), "{invalid}");
+        }
     }
 
     #[test]

@@ -8,6 +8,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use super::key_election::KeyVotes;
 use super::notification_log::{
     DELIVERY_PROGRESS_KEY, DeliveryProgress, NOTIFICATION_KEY_PREFIX, NotificationRecord,
 };
@@ -20,6 +21,8 @@ use steerdns_core::topology::cluster::IpFamily;
 pub const SUMMARY_KEY: &str = "facts";
 /// The gossip key of the addresses at which a server reaches its peers.
 pub const LINKS_KEY: &str = "links";
+/// The gossip key of [`MemberSyncState`].
+pub const SYNC_KEY: &str = "sync";
 /// The gossip key of a server's eviction claims.
 pub const EVICTIONS_KEY: &str = "evictions";
 /// The prefix of the gossip keys of health votes. A cluster key follows.
@@ -52,11 +55,25 @@ pub struct MemberSummary {
     pub records: String,
 }
 
+/// What a server publishes for peers that start with an empty state directory or need DNSSEC keys.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct MemberSyncState {
+    /// Whether the server has received the fleet's keys and commands, so that others can copy them from it.
+    pub is_synced: bool,
+    /// Whether the server is holding back a destructive configuration change until an operator confirms it.
+    pub is_holding_reload: bool,
+    /// The server's votes on who generates the first DNSSEC keys of each zone.
+    pub key_votes: KeyVotes,
+}
+
 /// The latest state that a server has published about itself. Unparsable values are treated as absent.
 #[derive(Clone, Debug, Default)]
 pub struct MemberState {
     /// A summary of what the server is serving.
     pub summary: MemberSummary,
+    /// The server's sync state and key votes; `None` if it runs an older release or has not reported yet.
+    pub sync: Option<MemberSyncState>,
     /// The peers that the server is connected to, and their addresses.
     pub links: HashMap<String, SocketAddr>,
     /// The server's health votes.
@@ -105,6 +122,7 @@ impl MemberState {
     pub(super) fn apply_value(&mut self, key: &str, text: &str) {
         match split_gossip_key(key) {
             (SUMMARY_KEY, _) => self.summary = parse_json_or_default(text),
+            (SYNC_KEY, _) => self.sync = Some(parse_json_or_default(text)),
             (LINKS_KEY, _) => self.links = parse_json_or_default(text),
             (DELIVERY_PROGRESS_KEY, _) => self.delivery_progress = Some(parse_json_or_default(text)),
             (EVICTIONS_KEY, _) => {

@@ -113,6 +113,8 @@ fn signing_input(owner: &str, key: &str, stamp: u64, value: &str) -> String {
 pub struct FleetMember {
     /// The engine generation of the server's latest value; see [`GossipEntry`].
     generation: u64,
+    /// The newest generation whose backlog of values has arrived completely.
+    complete_generation: Option<u64>,
     /// The highest stamp of any value that was accepted from the server.
     highest_stamp: u64,
     /// The latest run of the server that started behind the logical clock of an earlier run, if any.
@@ -148,6 +150,21 @@ impl FleetMember {
     /// trusted: they no longer date from a time when it was cut off from the network.
     pub fn is_settled(&self, now: Instant) -> bool {
         self.alive_since.is_some_and(|since| now.saturating_duration_since(since) >= SETTLE_TIME)
+    }
+
+    /// Returns whether this peer nameserver is reachable and the values that it published before this server
+    /// connected have all arrived.
+    pub fn is_current(&self, now: Instant) -> bool {
+        self.is_alive(now) && self.complete_generation == Some(self.generation)
+    }
+
+    /// Iterates over the gossip keys that start with `prefix` and under which this peer nameserver has
+    /// published a non-empty value. The keys are returned without the prefix.
+    pub fn published_subjects<'m>(&'m self, prefix: &'m str) -> impl Iterator<Item = &'m str> {
+        self.values
+            .range(prefix.to_owned()..)
+            .map_while(move |(key, (_, value))| Some((key.strip_prefix(prefix)?, value)))
+            .filter_map(|(subject, value)| (!value.is_empty()).then_some(subject))
     }
 
     /// Returns when the server's current run of uninterrupted heartbeats started.
@@ -339,6 +356,17 @@ impl MemberTable {
         Some((key.clone(), value))
     }
 
+    /// Notes that `entry` arrived through gossip rather than by direct push. Gossip delivers a server's
+    /// values in write order, so once a heartbeat arrives that way, all earlier values have arrived too.
+    pub fn track_backlog(&mut self, entry: &GossipEntry) {
+        if entry.key == HEARTBEAT_KEY
+            && let Some(member) = self.0.get_mut(&entry.owner)
+            && member.generation == entry.generation
+        {
+            member.complete_generation = Some(entry.generation);
+        }
+    }
+
     /// Removes servers that have been silent for days. A server that was never seen counts as last seen at
     /// `since`.
     pub fn prune_silent(&mut self, since: Instant, now: Instant) {
@@ -412,7 +440,7 @@ mod tests {
         let other = own.issue_credentials("ns2").unwrap();
         let signer = other.signer().unwrap();
         // The earlier run's clock was ahead from its start, or jumped ahead later.
-        for (earlier_generation, earlier_stamp) in [(9000, 9001), (100, 9001)] {
+        for earlier_generation in [8999, 100] {
             let mut members = MemberTable::default();
             let mut receive = |generation, key: &str, value: &str| {
                 let (owner, key, value) = ("ns2".into(), key.to_owned(), value.to_owned());
@@ -422,7 +450,9 @@ mod tests {
             };
             let heartbeat = |stamp| sign_value(&signer, HEARTBEAT_KEY, stamp, "0");
             receive(earlier_generation, CERTIFICATE_KEY, &certificate_base64(&other));
-            assert_eq!(receive(earlier_generation, HEARTBEAT_KEY, &heartbeat(earlier_stamp)), (true, None));
+            for stamp in [9000, 9001] {
+                assert_eq!(receive(earlier_generation, HEARTBEAT_KEY, &heartbeat(stamp)), (true, None));
+            }
             let report = Some(ClockReport { generation: 200, used_clock: 9001 });
             assert_eq!(receive(200, HEARTBEAT_KEY, &heartbeat(201)), (false, report));
 

@@ -49,6 +49,8 @@ const RPC_TIMEOUT: Duration = Duration::from_secs(20);
 const LINK_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The minimum and maximum delay between connection attempts. The delay doubles with each failure.
 const RECONNECT_BACKOFF: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(5));
+/// How often a peer's hostname is resolved again while the server that was found there is connected.
+const RESOLVE_INTERVAL: Duration = Duration::from_secs(10);
 /// The minimum interval between log lines about the same address, however often it fails.
 const LOG_INTERVAL: Duration = Duration::from_secs(300);
 /// How many addresses get their own log line per [`LOG_INTERVAL`]. All further addresses share one.
@@ -87,6 +89,14 @@ struct PeerLink {
     address: Option<SocketAddr>,
 }
 
+/// The server that answered at a dialed address.
+#[derive(Clone)]
+struct DialedPeer {
+    name: Arc<str>,
+    /// What the address resolved to.
+    socket: SocketAddr,
+}
+
 /// This server's connections to the other servers of the fleet.
 pub struct FleetMesh {
     name: Arc<str>,
@@ -98,7 +108,7 @@ pub struct FleetMesh {
     inbox: mpsc::Sender<PeerMessage>,
     last_logged: Mutex<HashMap<IpAddr, Instant>>,
     /// The addresses that have a dialer task, each with the server last found there.
-    dialed: Mutex<HashMap<String, Option<Arc<str>>>>,
+    dialed: Mutex<HashMap<String, Option<DialedPeer>>>,
     /// Called with a server's name when a link to it is established.
     on_connect: OnConnectFn,
     /// Requests to and from individual servers.
@@ -258,16 +268,23 @@ impl FleetMesh {
 
     /// Spawns a task that keeps connecting to `address` while there is no link to the server there. Does
     /// nothing if the address already has such a task.
-    pub fn start_dialer(self: &Arc<FleetMesh>, address: &str) {
+    ///
+    /// `advertised_for` names the server that gossip reported at this address, and is `None` for a configured
+    /// address. The task ends once that server has moved to another address, as a replaced pod does.
+    pub fn start_dialer(self: &Arc<FleetMesh>, address: &str, advertised_for: Option<Arc<str>>) {
         if lock_ignore_poison(&self.dialed).insert(address.to_owned(), None).is_some() {
             return;
         }
         let (mesh, address) = (Arc::downgrade(self), address.to_owned());
         tokio::spawn(async move {
             let mut delay = RECONNECT_BACKOFF.0;
-            let mut last_error = String::new();
+            let (mut last_error, mut resolved_at) = (String::new(), Instant::now());
             while let Some(mesh) = mesh.upgrade() {
-                let peer_name = lock_ignore_poison(&mesh.dialed).get(&address).cloned().flatten();
+                if resolved_at.elapsed() >= RESOLVE_INTERVAL {
+                    resolved_at = Instant::now();
+                    mesh.discard_moved_peer(&address).await;
+                }
+                let peer_name = mesh.server_at(&address);
                 let is_linked = peer_name.as_ref().is_some_and(|name| {
                     *name == mesh.name || lock_ignore_poison(&mesh.links).contains_key(name)
                 });
@@ -285,10 +302,43 @@ impl FleetMesh {
                         }
                     }
                 }
+                if let Some(name) = &advertised_for
+                    && (!last_error.is_empty() || mesh.server_at(&address).as_ref() != Some(name))
+                    && mesh.is_linked_elsewhere(name, &address)
+                {
+                    lock_ignore_poison(&mesh.dialed).remove(&address);
+                    return;
+                }
                 drop(mesh);
                 sleep(delay).await;
             }
         });
+    }
+
+    /// Returns the name of the server that last answered at the dialed `address`, which may be this server,
+    /// or `None` if none has.
+    pub fn server_at(&self, address: &str) -> Option<Arc<str>> {
+        lock_ignore_poison(&self.dialed).get(address)?.as_ref().map(|peer| Arc::clone(&peer.name))
+    }
+
+    /// Returns whether the server `name` is connected, and accepts connections somewhere other than
+    /// `address`.
+    fn is_linked_elsewhere(&self, name: &str, address: &str) -> bool {
+        let linked_at = lock_ignore_poison(&self.links).get(name).and_then(|link| link.address);
+        linked_at.is_some_and(|linked_at| linked_at.to_string() != address)
+    }
+
+    /// Resolves the dialed `address` again, and discards which server answered there if it now resolves to
+    /// other IP addresses. An outdated DNS record can lead to a different server that has taken over the IP
+    /// address, and the intended server would otherwise never be dialed.
+    async fn discard_moved_peer(&self, address: &str) {
+        let peer = lock_ignore_poison(&self.dialed).get(address).cloned().flatten();
+        let Some(peer) = peer else { return };
+        if let Ok(Ok(mut sockets)) = timeout(HANDSHAKE_TIMEOUT, lookup_host(address)).await
+            && !sockets.any(|socket| socket == peer.socket)
+        {
+            lock_ignore_poison(&self.dialed).insert(address.to_owned(), None);
+        }
     }
 
     /// Connects to `address` and exchanges messages until the connection closes.
@@ -314,7 +364,8 @@ impl FleetMesh {
         let stream = TlsStream::from(stream);
         let peer_name =
             self.authenticate_peer(&stream).ok_or("the peer's certificate is not valid for this fleet")?;
-        lock_ignore_poison(&self.dialed).insert(address.to_owned(), Some(peer_name));
+        let peer = DialedPeer { name: peer_name, socket: to };
+        lock_ignore_poison(&self.dialed).insert(address.to_owned(), Some(peer));
         self.run_connection(stream, to, true).await;
         Ok(())
     }
@@ -344,7 +395,9 @@ impl FleetMesh {
         };
         if peer == self.name {
             // Either our own address is among the peers, or a second server has our name.
-            if !is_outbound {
+            let is_from_this_host =
+                stream.get_ref().0.local_addr().is_ok_and(|local| local.ip() == remote.ip());
+            if !is_outbound && !is_from_this_host {
                 self.log_rejection(
                     remote.ip(),
                     &format!("the peer and this nameserver are both named `{peer}`"),

@@ -11,6 +11,7 @@
 //! members           each server's values, after signature verification; liveness
 //! clock_report      lets a restarted server catch up with its own earlier logical clock
 //! member_state      the parsed state that each server publishes about itself
+//! key_election      which server generates a zone's first DNSSEC keys
 //! notification_log  which server has delivered which notifications to the alert receivers
 //! commands          operator commands, signed by the server that received them
 //! command_store     the commands in effect: the newest for each subject
@@ -28,6 +29,7 @@ pub mod credentials;
 mod direct_push;
 pub mod gossip;
 mod handshakes;
+pub mod key_election;
 pub mod member_state;
 pub mod members;
 pub mod mesh;

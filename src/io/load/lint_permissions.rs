@@ -27,6 +27,9 @@ pub fn lint_secret_permissions(server: &ServerConfig) -> Vec<Diagnostic> {
             .zip(server.tls_identity())
             .map(|(https, identity)| (&https.span, &*identity.key)),
     );
+    files.extend(
+        server.fleet.iter().filter_map(|fleet| Some((&fleet.span, fleet.value.ca_key_file.as_deref()?))),
+    );
     files.sort_by_key(|(_, path)| *path);
     files.dedup_by_key(|(_, path)| *path);
     inline.chain(files).filter_map(|(span, path)| check_world_readable(span, path)).collect()

@@ -133,6 +133,23 @@ fn require_owner_only(path: &Path) -> Result<(), String> {
     Ok(())
 }
 
+/// Removes the group's permissions from the private DNSSEC key files in the state directory. A file that
+/// cannot be changed is reported when its key is loaded.
+pub fn revoke_group_access_to_keys(state_dir: &Path) {
+    #[cfg(unix)]
+    for file in list_key_files(state_dir).unwrap_or_default() {
+        use std::os::unix::fs::PermissionsExt;
+        let path = state_dir.join(KEYS_DIR).join(file.name);
+        if let Ok(metadata) = fs::symlink_metadata(&path)
+            && metadata.is_file()
+            && metadata.permissions().mode() & 0o070 != 0
+        {
+            let _ =
+                fs::set_permissions(&path, fs::Permissions::from_mode(metadata.permissions().mode() & 0o707));
+        }
+    }
+}
+
 /// Writes the public and private files of a DNSSEC key of the zone `origin` to the state directory.
 ///
 /// # Errors

@@ -6,6 +6,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::{read_json, read_text, write_atomically, write_json};
@@ -17,6 +18,9 @@ pub const CREDENTIALS_FILE: &str = "fleet.json";
 pub const FLEET_COMMANDS_FILE: &str = "words.json";
 /// The file that stores what a fleet member needs from its previous run.
 pub const FLEET_STATE_FILE: &str = "fleet-life.json";
+/// The file that stores whether a fleet member has ever caught up with its peers, and its votes on who
+/// generates DNSSEC keys. Backups omit it, because a restored server must catch up again.
+pub const FLEET_SYNC_FILE: &str = "fleet-sync.json";
 
 /// What a fleet member needs from its previous run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -57,6 +61,26 @@ pub fn read_fleet_state(directory: &Path) -> Result<StoredFleetState, String> {
 /// the other servers, and the keys and highest timestamp of the values that it gossiped to them.
 pub fn write_fleet_state(directory: &Path, state: &StoredFleetState) -> io::Result<()> {
     write_json(directory, FLEET_STATE_FILE, state)
+}
+
+/// Reads whether this server has ever caught up with the other nameservers of its fleet, and its votes on who
+/// generates DNSSEC keys. Returns the default if the file does not exist.
+///
+/// # Errors
+/// Returns a message if the file is unusable.
+pub fn read_fleet_sync<T: DeserializeOwned + Default>(directory: &Path) -> Result<T, String> {
+    read_json(
+        directory,
+        FLEET_SYNC_FILE,
+        "this nameserver will sync with its fleet as a new member",
+        Ok::<T, _>,
+    )
+}
+
+/// Saves whether this server has ever caught up with the other nameservers of its fleet, and its votes on who
+/// generates DNSSEC keys.
+pub fn write_fleet_sync(directory: &Path, sync: &impl Serialize) -> io::Result<()> {
+    write_json(directory, FLEET_SYNC_FILE, sync)
 }
 
 /// Reads this server's certificates and private keys for the fleet (the group of cooperating servers) as JSON

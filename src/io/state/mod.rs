@@ -44,13 +44,15 @@ pub use commits::{
 };
 pub use dnssec_keys::{
     DnssecKeyBundle, KEYS_DIR, PrivateKeyFile, import_key_if_newer, is_key_path, list_key_files,
-    read_key_bundles, read_listed_zone_keys, read_zone_keys, remove_key, repair_key, write_key,
+    read_key_bundles, read_listed_zone_keys, read_zone_keys, remove_key, repair_key,
+    revoke_group_access_to_keys, write_key,
 };
 pub use evictions::{EVICTIONS_FILE, read_evictions, write_evictions};
 pub use failbacks::{FAILBACKS_FILE, read_failbacks, write_failbacks};
 pub use fleet::{
-    CREDENTIALS_FILE, FLEET_COMMANDS_FILE, FLEET_STATE_FILE, StoredFleetState, read_credentials,
-    read_fleet_commands, read_fleet_state, write_credentials, write_fleet_commands, write_fleet_state,
+    CREDENTIALS_FILE, FLEET_COMMANDS_FILE, FLEET_STATE_FILE, FLEET_SYNC_FILE, StoredFleetState,
+    read_credentials, read_fleet_commands, read_fleet_state, read_fleet_sync, write_credentials,
+    write_fleet_commands, write_fleet_state, write_fleet_sync,
 };
 pub use history::{HISTORY_DIR, MAX_HISTORY_BYTES, append_history, read_history_page};
 pub use journal::{

@@ -26,6 +26,7 @@ use self::notifiers::NotifierSet;
 use crate::context::ServerContext;
 use crate::fleet::FleetHandle;
 use crate::fleet::dedup::AlertDeduplicator;
+use crate::fleet::identity::alert_server_name;
 use crate::state_writer::StateWriter;
 use crate::stats::ServerStats;
 use steerdns_config::diagnostic::render;
@@ -99,7 +100,7 @@ impl AlertInputs {
             config: loaded.alerts.clone(),
             eviction_hooks: loaded.eviction_hooks.clone(),
             databases: loaded.databases.clone(),
-            server_name: loaded.server.name(),
+            server_name: alert_server_name(&loaded.server),
             rejected_reload: None,
             unusable_sources: loaded.unusable_files.clone(),
             failed_expectations: summarize_errors(&loaded.expectations.failures, unix_now()),

@@ -3,7 +3,7 @@
 //! the parent zone.
 #![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -36,6 +36,8 @@ use steerdns_io::state::{
 const KEY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a key must have been expired, by the monotonic clock, before its files are deleted.
 const KEY_DELETION_DELAY: Duration = Duration::from_secs(86_400);
+/// How long a signed zone may wait for its fleet to generate keys before that is reported.
+const KEY_ELECTION_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Loads and rolls DNSSEC keys, and retains signatures and parent DS responses across reloads.
 #[derive(Clone, Debug)]
@@ -43,7 +45,7 @@ pub(crate) struct KeyManager {
     state_dir: PathBuf,
     signatures: Arc<SignatureCache>,
     parent_ds: Arc<ParentDsTracker>,
-    /// Whether other servers may have the keys. If so, no key is generated before they have responded.
+    /// Whether other servers may have the keys. If so, only the server that the fleet elects generates any.
     is_in_fleet: bool,
     cache: Arc<Mutex<KeyFileCache>>,
     /// When each key was first found to be expired, by zone and key tag.
@@ -85,7 +87,7 @@ impl KeyManager {
         plan: &mut Plan,
         previous: Option<&Snapshot>,
     ) -> Result<(), Vec<String>> {
-        let (signing, errors) = self.build_signers(plan, !self.is_in_fleet, previous);
+        let (signing, errors) = self.build_signers(plan, &|_| !self.is_in_fleet, previous);
         plan.signing = signing.into();
         // Keys that have become unusable are no reason to reject other changes. The `KeysUnusable` alert
         // reports them.
@@ -136,13 +138,13 @@ impl KeyManager {
     }
 
     /// Builds the DNSSEC signers for the zones of the compiled configuration `plan`, and returns them with
-    /// any key errors by zone. `may_generate` allows creating a zone's first keys. A zone that is signed in
-    /// `previous` never gets new keys, because that would break the chain of trust, and it keeps its previous
-    /// signer while its keys are unusable.
+    /// any key errors by zone. `may_generate` says which zones may get their first keys. A zone that is
+    /// signed in `previous` never gets new keys, because that would break the chain of trust, and it keeps
+    /// its previous signer while its keys are unusable.
     fn build_signers(
         &self,
         plan: &Plan,
-        may_generate: bool,
+        may_generate: &dyn Fn(&Name) -> bool,
         previous: Option<&Snapshot>,
     ) -> (SigningState, Vec<(Name, String)>) {
         let mut errors = Vec::new();
@@ -151,23 +153,26 @@ impl KeyManager {
         }
         let previous_signer =
             |zone: &ServedZone| previous?.signing.signer(*previous?.plan.apexes.get(&zone.origin)?);
-        if may_generate {
-            let signed = plan.served_zones.iter().filter(|zone| zone.dnssec.is_some());
-            let lacks_keys = |origin| self.zone_keys(origin).is_ok_and(|keys| keys.is_empty());
-            // The parent may have a DS record for a key that was lost or is stored elsewhere.
-            let new = signed.filter(|zone| {
-                previous_signer(zone).is_none()
-                    && self.parent_ds.is_ds_status_unknown(&zone.origin)
-                    && lacks_keys(&zone.origin)
-            });
-            self.parent_ds.query_parents_blocking(&new.collect::<Vec<_>>(), &plan.settings.resolvers);
-        }
+        let signed = || plan.served_zones.iter().filter(|zone| zone.dnssec.is_some());
+        // Decide once, so that no zone gets keys without the query to its parent.
+        let new_zones: HashSet<&Name> = signed()
+            .filter(|zone| previous_signer(zone).is_none() && may_generate(&zone.origin))
+            .map(|zone| &zone.origin)
+            .collect();
+        let lacks_keys = |origin: &Name| self.zone_keys(origin).is_ok_and(|keys| keys.is_empty());
+        // The parent may have a DS record for a key that was lost or is stored elsewhere.
+        let unchecked = signed().filter(|zone| {
+            new_zones.contains(&zone.origin)
+                && self.parent_ds.is_ds_status_unknown(&zone.origin)
+                && lacks_keys(&zone.origin)
+        });
+        self.parent_ds.query_parents_blocking(&unchecked.collect::<Vec<_>>(), &plan.settings.resolvers);
         let zones = plan.served_zones.iter().map(|zone| {
             let old_signer = previous_signer(zone);
             let message = match self.build_signer(
                 &zone.origin,
                 zone.dnssec.as_ref()?,
-                may_generate && old_signer.is_none(),
+                new_zones.contains(&zone.origin),
             ) {
                 Ok(None) if old_signer.is_some() => {
                     format!(
@@ -317,24 +322,56 @@ pub fn generate_zone_keys(
     Ok(keys)
 }
 
+/// Returns a fault for each zone that has waited too long for the fleet to generate its DNSSEC keys.
+/// `awaited` are the zones that are waiting at `now`, and `since` tracks across calls when each started to.
+fn report_overdue_keys<'p>(
+    awaited: impl Iterator<Item = &'p Name>,
+    since: &mut HashMap<Name, Instant>,
+    fleet: &FleetHandle,
+    now: Instant,
+) -> Vec<SigningFault> {
+    let previous = std::mem::take(since);
+    let mut faults = Vec::new();
+    for zone in awaited {
+        let start = previous.get(zone).copied().unwrap_or(now);
+        since.insert(zone.clone(), start);
+        if now.saturating_duration_since(start) >= KEY_ELECTION_TIMEOUT {
+            faults.push(SigningFault {
+                kind: AlertKind::KeysUnusable,
+                since: unix_now(),
+                description: format!("zone {zone} has no DNSSEC keys: {}", fleet.explain_missing_keys(zone))
+                    .into(),
+                zone: zone.to_string().into(),
+            });
+        }
+    }
+    faults
+}
+
 /// Once per second, advances the DNSSEC key rollovers of the signed zones and puts changed keys into use.
 /// Also queries the parent zones for DS records when that is due.
 pub(crate) async fn run_key_maintenance(manager: KeyManager, context: ServerContext, fleet: FleetHandle) {
     let ServerContext { snapshot_cell, stats, requests, .. } = context;
     let mut tick = tokio::time::interval(KEY_CHECK_INTERVAL);
-    let mut last_queried = HashMap::new();
+    let (mut last_queried, mut keyless_since) = (HashMap::new(), HashMap::new());
     loop {
         tick.tick().await;
         manager.update_clock_skew(&stats);
+        // Read this before the keys, so that they include all that the fleet has sent.
+        let is_awaiting_keys = fleet.first_sync.is_awaiting_keys();
         let snapshot = arc_swap::Guard::into_inner(snapshot_cell.load());
         if snapshot.plan.served_zones.iter().all(|zone| zone.dnssec.is_none()) {
             stats.set_zone_faults(Vec::new());
+            keyless_since.clear();
+            if is_awaiting_keys {
+                fleet.first_sync.complete();
+            }
             continue;
         }
         manager.parent_ds.spawn_due_queries(&snapshot, &mut last_queried);
         let (job_manager, job_snapshot, job_stats) =
             (manager.clone(), Arc::clone(&snapshot), Arc::clone(&stats));
-        let may_generate = !manager.is_in_fleet || fleet.get().is_some_and(|fleet| fleet.may_generate_keys());
+        let job_fleet = fleet.clone();
         let check_keys = move || {
             job_manager.parent_ds.persist_if_changed();
             let plan = &job_snapshot.plan;
@@ -342,7 +379,9 @@ pub(crate) async fn run_key_maintenance(manager: KeyManager, context: ServerCont
                 || plan.served_zones.iter().filter(|zone| zone.dnssec.is_some()).map(|zone| &zone.origin);
             let roll = |origin: &Name| Some((origin.clone(), job_manager.advance_rollovers(origin).err()?));
             let rollover_errors = signed().filter_map(roll).collect::<Vec<_>>();
-            let (signing, errors) = job_manager.build_signers(plan, may_generate, Some(&job_snapshot));
+            let may_generate =
+                |origin: &Name| !job_manager.is_in_fleet || job_fleet.may_generate_keys(origin);
+            let (signing, errors) = job_manager.build_signers(plan, &may_generate, Some(&job_snapshot));
             let clock_errors = signed().filter_map(|origin| {
                 Some((origin.clone(), job_manager.check_future_keys(origin, &job_stats)?))
             });
@@ -350,6 +389,16 @@ pub(crate) async fn run_key_maintenance(manager: KeyManager, context: ServerCont
             (signing, errors)
         };
         let Ok((signing, errors)) = tokio::task::spawn_blocking(check_keys).await else { continue };
+        let keyless: HashSet<&Name> = (0..)
+            .zip(&snapshot.plan.served_zones)
+            .filter(|(index, zone)| zone.dnssec.is_some() && signing.signer(*index).is_none())
+            .map(|(_, zone)| &zone.origin)
+            .collect();
+        if is_awaiting_keys && keyless.is_empty() && signing.zones == snapshot.signing.zones {
+            fleet.first_sync.complete();
+        }
+        let awaited = keyless.into_iter().filter(|origin| errors.iter().all(|(zone, _)| zone != *origin));
+        let overdue = report_overdue_keys(awaited, &mut keyless_since, &fleet, Instant::now());
         let unusable = errors.into_iter().map(|(zone, message)| SigningFault {
             kind: AlertKind::KeysUnusable,
             since: unix_now(),
@@ -357,10 +406,32 @@ pub(crate) async fn run_key_maintenance(manager: KeyManager, context: ServerCont
             zone: zone.to_string().into(),
         });
         stats.set_zone_faults(
-            unusable.chain(manager.parent_ds.find_untrusted_zones(&signing, &snapshot.plan)).collect(),
+            unusable
+                .chain(overdue)
+                .chain(manager.parent_ds.find_untrusted_zones(&signing, &snapshot.plan))
+                .collect(),
         );
         if signing.zones != snapshot.signing.zones {
             requests.send(PublisherRequest::SigningKeys(Arc::clone(&snapshot.plan), Arc::new(signing))).await;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn zone_that_waits_too_long_for_keys_is_reported_with_the_cause() {
+        let (zone, start) = (Name::parse("example.com.", None).unwrap(), Instant::now());
+        let (fleet, mut since) = (FleetHandle::default(), HashMap::new());
+        let mut report = |zones: &[&Name], secs| {
+            report_overdue_keys(zones.iter().copied(), &mut since, &fleet, start + Duration::from_secs(secs))
+        };
+        assert_eq!([report(&[&zone], 0), report(&[&zone], 29)], [[], []]);
+        let fault = report(&[&zone], 30).remove(0);
+        assert_eq!((fault.kind, &*fault.zone), (AlertKind::KeysUnusable, "example.com."));
+        assert!(fault.description.contains("has not joined its fleet"), "{}", fault.description);
+        assert_eq!([report(&[], 31), report(&[&zone], 32)], [[], []], "a later wait is timed separately");
     }
 }

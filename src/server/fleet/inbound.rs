@@ -1,6 +1,7 @@
 //! Applies operator commands that were issued on other servers of the fleet.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
@@ -92,6 +93,7 @@ impl Fleet {
             if let Some(signed) = SignedCommand::parse_and_verify(&sealed, &credentials, unix_now()) {
                 self.handle_command(signed).await;
             }
+            self.pending_imports.fetch_sub(1, Ordering::Release);
         }
     }
 

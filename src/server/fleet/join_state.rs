@@ -10,6 +10,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::Fleet;
+use super::first_sync::FirstSync;
 use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::observability::alert::condition::{
     AlertCondition, AlertKey, AlertKind, AlertLabel, sanitize_line,
@@ -22,6 +23,8 @@ use steerdns_io::clock::unix_now;
 pub(crate) struct FleetHandle {
     fleet: Arc<OnceLock<Arc<Fleet>>>,
     pub(super) faults: Arc<FleetFaults>,
+    /// Whether this server is new and still lacks the fleet's state.
+    pub(crate) first_sync: Arc<FirstSync>,
 }
 
 /// A problem with this server's fleet membership, most severe first.

@@ -3,6 +3,7 @@
 //! Keys are encrypted in transit, like all fleet traffic.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::Fleet;
@@ -15,8 +16,6 @@ use steerdns_io::state::{self, DnssecKeyBundle};
 
 /// The gossip key prefix for DNSSEC keys.
 pub(super) const DNSSEC_KEY_PREFIX: &str = "keys/";
-/// How long a server waits for its peers' keys before it generates one.
-const KEY_GENERATION_DELAY: Duration = Duration::from_secs(15);
 /// How many times a server tries to store a peer's key. This amounts to one day.
 const MAX_STORE_ATTEMPTS: u32 = 1440;
 /// The pause between attempts to store a key.
@@ -24,7 +23,7 @@ const STORE_RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
 impl Fleet {
     /// Gossips to the fleet the DNSSEC keys that have changed on disk, retracts deleted ones, and replaces
-    /// corrupt ones with a peer's copy.
+    /// corrupt ones with a peer's copy. Then gossips this server's votes on who generates missing keys.
     pub(super) async fn publish_dnssec_keys(&self, tracker: &mut PublishTracker) {
         let state = self.shared.state_dir.clone();
         let Ok(stored) = tokio::task::spawn_blocking(move || state::read_key_bundles(&state)).await else {
@@ -32,12 +31,12 @@ impl Fleet {
         };
         self.retract_stale(DNSSEC_KEY_PREFIX, |name| stored.iter().any(|key| key.name == name));
         tracker.key_versions.retain(|name, _| stored.iter().any(|key| key.name == *name));
-        for key in stored {
+        for key in &stored {
             if tracker.key_versions.get(&key.name) == Some(&key.changed_ms) {
                 continue;
             }
             if key.is_valid() {
-                let value = serde_json::to_string(&key).unwrap_or_default();
+                let value = serde_json::to_string(key).unwrap_or_default();
                 self.publish_if_changed(
                     &format!("{DNSSEC_KEY_PREFIX}{}", key.name),
                     &value,
@@ -48,6 +47,8 @@ impl Fleet {
                 self.repair_key(&key.name).await;
             }
         }
+        let names: Vec<String> = stored.into_iter().map(|key| key.name).collect();
+        self.publish_sync_state(&names).await;
     }
 
     /// Replaces the corrupt DNSSEC key `name` with a peer's copy, if any peer has published one.
@@ -87,7 +88,9 @@ impl Fleet {
     pub(super) fn store_peer_key(&self, owner: &Arc<str>, value: &str) {
         let (state, owner) = (self.shared.state_dir.clone(), Arc::clone(owner));
         let Ok(key) = serde_json::from_str::<DnssecKeyBundle>(value) else { return };
-        let write_lock = Arc::clone(&self.key_write_lock);
+        let (write_lock, pending_imports) =
+            (Arc::clone(&self.key_write_lock), Arc::clone(&self.pending_imports));
+        pending_imports.fetch_add(1, Ordering::Release);
         tokio::spawn(async move {
             let key = Arc::new(key);
             // Peers publish a key only once, so retry in case the disk was full. A newer version that arrives
@@ -100,7 +103,11 @@ impl Fleet {
                     let _guard = lock_ignore_poison(&write_lock);
                     state::import_key_if_newer(&state, &key)
                 };
-                match tokio::task::spawn_blocking(store).await {
+                let result = tokio::task::spawn_blocking(store).await;
+                if attempt == 0 {
+                    pending_imports.fetch_sub(1, Ordering::Release);
+                }
+                match result {
                     Ok(Err(message)) if attempt == 0 => {
                         tracing::error!(target: "steerdns::server::fleet::keys", "failed to save DNSSEC key {name} received from {owner}: {message}")
                     }
@@ -113,14 +120,5 @@ impl Fleet {
                 tokio::time::sleep(STORE_RETRY_INTERVAL).await;
             }
         });
-    }
-
-    /// Returns whether this server may generate a zone's first key. Its name must sort first among all known
-    /// servers, including unreachable ones, and peers must have had [`KEY_GENERATION_DELAY`] to publish their
-    /// keys.
-    pub(crate) fn may_generate_keys(&self) -> bool {
-        let view = lock_ignore_poison(&self.view);
-        let is_first = view.members.iter().all(|(name, _)| *self.signer.name < **name);
-        is_first && self.started_at.elapsed() > KEY_GENERATION_DELAY
     }
 }

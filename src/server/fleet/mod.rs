@@ -11,20 +11,25 @@
 //! | `consistency` | what each server serves, for `/status`, metrics and alerts |
 //! | `dedup` | which server sends an alert |
 //! | `evictions` | which server evicts the clients of a node |
+//! | `first_sync` | readiness of a server that starts with an empty state directory |
+//! | `identity` | this server's name and credentials |
 //! | `keys` | DNSSEC keys |
+//! | `sync_state` | which server generates missing DNSSEC keys |
 //! | `loads` | how much of its capacity each node uses |
 //! | `histories` | peers' histories, fetched for a report |
 //! | `records` | replication of dynamic records by push and pull |
 //!
 //! None of this runs without `[fleet]`. Without credentials, the server waits until `steerdns fleet init` or
-//! `join` has written them.
+//! `join` has written them, unless it can issue its own with a shared CA key.
 #![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
 mod clock_recovery;
 mod consistency;
 pub(crate) mod dedup;
 mod evictions;
+mod first_sync;
 pub(crate) mod histories;
+pub(crate) mod identity;
 mod inbound;
 mod join_state;
 mod keys;
@@ -35,11 +40,13 @@ mod notification_log;
 mod outbound;
 mod published_keys;
 mod records;
+mod sync_state;
 mod votes;
 
 use std::collections::HashMap;
 use std::io;
 use std::path::Path;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
@@ -48,6 +55,7 @@ use tokio::sync::{mpsc, watch};
 
 pub(crate) use self::join_state::FleetHandle;
 use self::join_state::{FleetFault, FleetFaults};
+use crate::alerts::AlertInputs;
 use crate::context::ServerContext;
 use crate::publishing::requests::PublisherRequest;
 use steerdns_config::server::fleet as files;
@@ -57,6 +65,7 @@ use steerdns_io::clock::{duration_to_millis, unix_now};
 use steerdns_io::fleet::command_store::CommandStore;
 use steerdns_io::fleet::credentials::{Base64Bytes, FleetCredentials, FleetSigner};
 use steerdns_io::fleet::gossip::{GossipEntry, GossipHandle, GossipPriority, GossipSinks, GossipTransport};
+use steerdns_io::fleet::key_election::KeyElectionResult;
 use steerdns_io::fleet::member_state::{LINKS_KEY, MemberSummary, split_gossip_key};
 use steerdns_io::fleet::members::{CERTIFICATE_KEY, HEARTBEAT_KEY, MemberTable, sign_and_split_value};
 use steerdns_io::fleet::mesh::{FleetMesh, PeerMessage};
@@ -98,6 +107,11 @@ pub(crate) struct Fleet {
     /// Signals that values have arrived from peers. Wakes tasks that wait for a command to propagate.
     gossip_received: watch::Sender<()>,
     faults: Arc<FleetFaults>,
+    first_sync: Arc<first_sync::FirstSync>,
+    /// How many commands and DNSSEC keys have arrived from peers but have not been applied or stored yet.
+    pending_imports: Arc<AtomicUsize>,
+    /// Says whether a destructive reload is awaiting confirmation.
+    alert_inputs: watch::Receiver<Arc<AlertInputs>>,
     replication: records::ReplicationState,
     /// Distinguishes this run of the server from its other runs.
     run_id: u64,
@@ -118,6 +132,10 @@ struct FleetView {
     /// The highest timestamp of any value that this server has published.
     clock: u64,
     quorum: Arc<Quorum>,
+    /// The sync state and key votes as last saved.
+    stored_sync: sync_state::StoredFleetSync,
+    /// The state of the election for each zone that this server needs DNSSEC keys for, by zone ID.
+    key_elections: HashMap<String, KeyElectionResult>,
     /// What this server serves.
     local_summary: MemberSummary,
     /// The values that this server has published, so that each is republished only when it changes.
@@ -132,23 +150,26 @@ struct FleetView {
 }
 
 /// Joins the fleet, retrying until credentials are available, and participates until the server shuts down.
-/// `fetch_interval` is the git fetch interval, or zero without a repository.
+/// `fetch_interval` is the git fetch interval, or zero without a repository. `alert_inputs` says whether a
+/// destructive reload is awaiting confirmation, which new peers must know.
 pub(crate) async fn run_fleet(
     shared: ServerContext,
     handle: FleetHandle,
     settings: files::FleetConfig,
     fetch_interval: Duration,
+    alert_inputs: watch::Receiver<Arc<AlertInputs>>,
 ) {
+    let name = identity::member_name(&settings);
     let mut shutdown = shared.shutdown.clone();
     let fleet = async {
         let context = loop {
             match prepare_join(&shared.state_dir, &settings) {
                 Ok(context) => break context,
-                Err(reason) => handle.faults.raise(FleetFault::NotJoined, &settings.name, &reason),
+                Err(reason) => handle.faults.raise(FleetFault::NotJoined, &name, &reason),
             }
             tokio::time::sleep(RETRY_INTERVAL).await;
         };
-        run_event_loop(shared, settings, fetch_interval, context, &handle).await;
+        run_event_loop(shared, settings, fetch_interval, alert_inputs, context, &handle).await;
     };
     tokio::select! {
         () = fleet => {}
@@ -173,16 +194,7 @@ struct JoinContext {
 /// # Errors
 /// The credentials are missing or unusable.
 fn prepare_join(state_dir: &Path, settings: &files::FleetConfig) -> Result<JoinContext, String> {
-    let credentials = read_credentials(state_dir)?;
-    if credentials.name != settings.name {
-        let (configured_name, certificate_name) = (&settings.name, &credentials.name);
-        return Err(format!(
-            "the name in `[fleet]` is `{configured_name}`, but the fleet certificate was issued to \
-             `{certificate_name}`; correct the name, or check that the state directory belongs to this \
-             nameserver"
-        ));
-    }
-    let credentials = Arc::new(credentials);
+    let credentials = Arc::new(identity::load_credentials(state_dir, settings)?);
     let gossip = Arc::new(OnceLock::<GossipHandle>::new());
     let gossip_cell = Arc::clone(&gossip);
     let on_connect = move |name: &Arc<str>| {
@@ -223,6 +235,7 @@ async fn run_event_loop(
     shared: ServerContext,
     settings: files::FleetConfig,
     fetch_interval: Duration,
+    alert_inputs: watch::Receiver<Arc<AlertInputs>>,
     context: JoinContext,
     handle: &FleetHandle,
 ) {
@@ -251,6 +264,7 @@ async fn run_event_loop(
         GossipSinks { direct: urgent_tx, gossip: gossip_tx },
     );
     let _ = gossip_cell.set(gossip.clone());
+    let stored_sync = sync_state::StoredFleetSync::load(&shared.state_dir);
     let fleet = Arc::new(Fleet {
         shared,
         settings,
@@ -261,6 +275,7 @@ async fn run_event_loop(
         mesh,
         view: Mutex::new(FleetView {
             clock,
+            stored_sync,
             published: published_keys::PublishedValues::from_previous_run(saved_state.published_keys),
             ..FleetView::default()
         }),
@@ -269,6 +284,9 @@ async fn run_event_loop(
         key_write_lock: Arc::default(),
         gossip_received: watch::channel(()).0,
         faults: Arc::clone(&handle.faults),
+        first_sync: Arc::clone(&handle.first_sync),
+        pending_imports: Arc::default(),
+        alert_inputs,
         replication: records::ReplicationState::default(),
         run_id: clock,
         started_at: Instant::now(),
@@ -287,11 +305,13 @@ async fn run_event_loop(
     tokio::spawn(Arc::clone(&fleet).accept_peers());
     tokio::spawn(Arc::clone(&fleet).process_commands(command_rx));
     for peer in &fleet.settings.peers {
-        fleet.mesh.start_dialer(peer);
+        fleet.mesh.start_dialer(peer, None);
     }
     let mut tick = tokio::time::interval(POLL_INTERVAL);
     let (mut tracker, mut last_heartbeat, mut values) =
         (votes::PublishTracker::default(), None::<Instant>, Vec::new());
+    // A peer that receives the first heartbeat assumes that it has this server's keys too.
+    fleet.publish_dnssec_keys(&mut tracker).await;
     loop {
         tokio::select! {
             // Handle urgent values first, because an outage can produce thousands of others.
@@ -315,7 +335,10 @@ async fn run_event_loop(
                 if count == 0 {
                     return;
                 }
-                values.drain(..).for_each(|update| fleet.handle_gossip(&update, &command_tx));
+                for update in values.drain(..) {
+                    fleet.handle_gossip(&update, &command_tx);
+                    lock_ignore_poison(&fleet.view).members.track_backlog(&update);
+                }
                 fleet.gossip_received.send_replace(());
             }
         }
@@ -453,9 +476,12 @@ impl Fleet {
         let missing = advertised.filter(|(name, _)| {
             **name != *self.signer.name && !links.iter().any(|(linked, _)| **linked == ***name)
         });
-        let addresses: Vec<_> = missing.map(|(_, address)| *address).collect();
+        let addresses: Vec<_> =
+            missing.map(|(name, address)| (Arc::<str>::from(name.as_str()), *address)).collect();
         drop(view);
-        addresses.iter().for_each(|address| self.mesh.start_dialer(&address.to_string()));
+        for (name, address) in addresses {
+            self.mesh.start_dialer(&address.to_string(), Some(name));
+        }
     }
 
     /// Queues a write of what the next run needs to know about the fleet: the logical clock, the members'
@@ -512,6 +538,7 @@ impl Fleet {
                     .command_for(subject)
                     .is_some_and(|command| command.wire_json == value);
                 if !is_known {
+                    self.pending_imports.fetch_add(1, Ordering::Release);
                     let _ = commands.send(value);
                 }
             }

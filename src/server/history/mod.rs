@@ -19,6 +19,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use serde::Deserialize;
 use serde_json::Value;
 
+use crate::fleet::identity::member_name;
 use crate::process::threads::{lower_thread_priority, spawn_named};
 use crate::state_writer::StateWriter;
 use crate::stats::ServerStats;
@@ -38,7 +39,7 @@ const MAX_QUEUED_BYTES: usize = 16 << 20;
 
 /// Returns a server's name in histories and reports: its fleet name, or else its `nsid`.
 pub fn history_server_name(server: &ServerConfig) -> String {
-    server.fleet.as_ref().map_or_else(|| server.name(), |fleet| Arc::clone(&fleet.value.name)).to_string()
+    server.fleet.as_ref().map_or_else(|| server.name(), |fleet| member_name(&fleet.value)).to_string()
 }
 
 /// Accepts history entries from any thread without blocking on the disk.

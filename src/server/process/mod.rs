@@ -3,6 +3,7 @@
 
 pub(crate) mod clock_check;
 pub(crate) mod file_budget;
+pub(crate) mod kubernetes;
 #[cfg(unix)]
 pub mod privileges;
 pub(crate) mod status_line;

@@ -1,0 +1,95 @@
+//! Determines this server's name in its fleet, and the credentials that prove it.
+#![allow(clippy::disallowed_methods)] // I/O layer: reads the hostname and the CA key.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use super::read_credentials;
+use steerdns_config::server::ServerConfig;
+use steerdns_config::server::fleet::FleetConfig;
+use steerdns_config::text::wording::invalid_key_reason;
+use steerdns_io::fleet::credentials::FleetCredentials;
+use steerdns_io::load::disk::read_file;
+use steerdns_io::state;
+
+/// Files that contain the hostname on Linux. The first is hidden from some services.
+const HOSTNAME_PATHS: [&str; 2] = ["/proc/sys/kernel/hostname", "/etc/hostname"];
+
+/// Returns this server's name in its fleet: the configured one, or else the first label of the hostname, in
+/// lowercase. The `HOSTNAME` environment variable, which container runtimes set, takes precedence over the
+/// system's hostname.
+pub(crate) fn member_name(settings: &FleetConfig) -> Arc<str> {
+    settings.name.clone().unwrap_or_else(|| {
+        let from_env = std::env::var("HOSTNAME").ok().filter(|hostname| !hostname.is_empty());
+        let from_system = || HOSTNAME_PATHS.iter().find_map(|path| std::fs::read_to_string(path).ok());
+        let hostname = from_env.or_else(from_system).unwrap_or_default();
+        hostname.trim().split('.').next().unwrap_or_default().to_ascii_lowercase().into()
+    })
+}
+
+/// Returns this server's name in alerts. Fleet members that share a CA key usually share one steerdns.toml
+/// too, so without an `nsid` they are distinguished by their fleet names.
+pub(crate) fn alert_server_name(config: &ServerConfig) -> Arc<str> {
+    let shares_config = |settings: &&FleetConfig| settings.ca_key_file.is_some() && config.nsid.is_none();
+    config
+        .fleet
+        .as_ref()
+        .map(|fleet| &fleet.value)
+        .filter(shares_config)
+        .map_or_else(|| config.name(), member_name)
+}
+
+/// Returns the certificate and key with which this server authenticates to its fleet. With a shared CA key,
+/// issues and saves them if necessary.
+///
+/// # Errors
+/// The credentials are missing, unusable or for another name. The message says how to fix that.
+pub(super) fn load_credentials(state_dir: &Path, settings: &FleetConfig) -> Result<FleetCredentials, String> {
+    let name = member_name(settings);
+    if let Some(path) = &settings.ca_key_file {
+        return issue_own_credentials(state_dir, &name, path);
+    }
+    let credentials = read_credentials(state_dir)?;
+    if credentials.name != name {
+        return Err(format!(
+            "the name in `[fleet]` is `{name}`, but the fleet certificate was issued to `{}`; correct the \
+             name, or check that the state directory belongs to this nameserver",
+            credentials.name
+        ));
+    }
+    Ok(credentials)
+}
+
+/// Returns fleet credentials for the server `name` from the CA whose key is in `ca_key_file`. Reuses those in
+/// the state directory if they match, and otherwise saves new ones there.
+fn issue_own_credentials(
+    state_dir: &Path,
+    name: &str,
+    ca_key_file: &Path,
+) -> Result<FleetCredentials, String> {
+    if let Some(problem) = invalid_key_reason(name) {
+        return Err(format!("the hostname `{name}` {problem}; set `name` in `[fleet]`"));
+    }
+    let path = ca_key_file.display();
+    let pem = read_file(ca_key_file).map_err(|error| format!("cannot read the CA key `{path}`: {error}"))?;
+    let stored = read_credentials(state_dir).ok();
+    let credentials =
+        FleetCredentials::from_shared_ca_key(name, &String::from_utf8_lossy(&pem), stored.as_ref())
+            .map_err(|reason| format!("cannot use the CA key `{path}`: {reason}"))?;
+    if stored.as_ref() == Some(&credentials) {
+        return Ok(credentials);
+    }
+    let file = state_dir.join(state::CREDENTIALS_FILE);
+    if file.exists() {
+        // The file may hold the only copy of another fleet's CA key.
+        state::preserve_corrupt_file(&file)?;
+    }
+    let text = serde_json::to_string_pretty(&credentials).map_err(|error| error.to_string())?;
+    state::write_credentials(state_dir, &text)
+        .map_err(|error| format!("cannot write `{}`: {error}", file.display()))?;
+    tracing::info!(
+        target: "steerdns::server::fleet",
+        "issued a fleet certificate for {name} with the CA key `{path}`"
+    );
+    Ok(credentials)
+}
