@@ -1,7 +1,7 @@
 """Runs the Kubernetes commands in docs/install.md against a real API server on loopback: `api_server.py DIRECTORY`.
 
-DIRECTORY contains etcd, kube-apiserver, kube-controller-manager and kubectl. The nodes have no kubelet, so the DaemonSet
-controller creates pods and Pod Security admits them, but no container runs.
+DIRECTORY contains etcd, kube-apiserver, kube-controller-manager and kubectl. The nodes have no kubelet, so the controllers
+create pods and Pod Security admits them, but no container runs.
 """
 import contextlib
 import json
@@ -56,7 +56,10 @@ class Cluster:
             "--service-account-issuer test --disable-admission-plugins TaintNodesByCondition --watch-cache=false"
         )
         self.wait_until("the API server is ready", lambda: self.sh("kubectl get --raw /readyz || true") == "ok")
-        start("kube-controller-manager --kubeconfig config --secure-port 0 --leader-elect=false --controllers daemonset,serviceaccount")
+        start(
+            "kube-controller-manager --kubeconfig config --secure-port 0 --leader-elect=false "
+            "--controllers daemonset,statefulset,serviceaccount"
+        )
         for name in NODES:
             self.sh(f"echo '{json.dumps({'apiVersion': 'v1', 'kind': 'Node', 'metadata': {'name': name}})}' | kubectl create --filename -")
 
@@ -79,10 +82,27 @@ class Cluster:
         jsonpath = "{..nodeAffinity..matchFields[0].values[0]}"
         return sorted(self.sh(f"kubectl get pods --namespace steerdns --output 'jsonpath={jsonpath}'").split())
 
+    def names(self, kind: str) -> list[str]:
+        return sorted(self.sh(f"kubectl get {kind} --namespace steerdns --output 'jsonpath={{.items[*].metadata.name}}'").split())
+
+
+def check_fleet(commands: str) -> None:
+    """All pods of the StatefulSet are created although none is ready, each with its own volume and the Secrets that it mounts."""
+    with contextlib.ExitStack() as stack:
+        cluster = Cluster(stack)
+        cluster.sh(commands)
+        pods = [f"steerdns-{ordinal}" for ordinal in range(3)]
+        cluster.wait_until(f"{pods} exist", lambda: cluster.names("pods") == pods)
+        assert cluster.names("persistentvolumeclaims") == [f"state-{pod}" for pod in pods]
+        assert cluster.names("secrets") == ["cookies", "fleet"]
+        assert not cluster.names("daemonsets")
+        cluster.sh(f"{commands.splitlines()[-1]} --dry-run=server --validate=strict --warnings-as-errors")
+
 
 def main() -> None:
     section = (REPO_ROOT / "docs/install.md").read_text().split("\n## Kubernetes\n")[1].split("\n## ")[0]
-    load_balancer_commands, host_commands = re.findall(r"```sh\n(.*?)```", section, re.DOTALL)
+    fleet_commands, load_balancer_commands, host_commands = re.findall(r"```sh\n(.*?)```", section, re.DOTALL)
+    check_fleet(fleet_commands)
     for commands, nodes in [(host_commands, NODES[:2]), (load_balancer_commands, NODES)]:
         with contextlib.ExitStack() as stack:
             cluster = Cluster(stack)

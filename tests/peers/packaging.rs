@@ -44,8 +44,15 @@ fn manifests_match_the_kubernetes_schemas() {
     if !are_installed(&[KUBERNETES_VALIDATE]) {
         return;
     }
-    let manifests = ["namespace", "daemonset", "service"]
-        .map(|name| format!("{PACKAGING}/kubernetes/load-balancer/{name}.yaml"));
+    let manifests = [
+        "load-balancer/namespace",
+        "load-balancer/daemonset",
+        "load-balancer/service",
+        "fleet/statefulset",
+        "fleet/peers-service",
+        "fleet/disruption-budget",
+    ]
+    .map(|name| format!("{PACKAGING}/kubernetes/{name}.yaml"));
     let output = Command::new(KUBERNETES_VALIDATE).arg("--strict").args(manifests).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
 }
@@ -57,17 +64,32 @@ fn kustomize_renders_valid_manifests_for_each_variant() {
         return;
     }
     let directory = tempfile::tempdir().unwrap();
-    let variants = ["load-balancer", "host-network"];
+    let variants = ["load-balancer", "host-network", "fleet"];
     assert_eq!(fs::read_dir(format!("{PACKAGING}/kubernetes")).unwrap().count(), variants.len());
     let paths = variants.map(|variant| directory.path().join(format!("{variant}.yaml")));
-    let [balanced, on_hosts] = variants.map(|variant| {
+    let [balanced, on_hosts, fleet] = variants.map(|variant| {
         assert_succeeds(
             Command::new(&kustomize).args(["build", &format!("{PACKAGING}/kubernetes/{variant}")]),
         )
     });
     fs::write(&paths[0], &balanced).unwrap();
     fs::write(&paths[1], &on_hosts).unwrap();
+    fs::write(&paths[2], &fleet).unwrap();
     assert_succeeds(Command::new(KUBERNETES_VALIDATE).arg("--strict").args(paths));
+    for only_fleet in [
+        "kind: StatefulSet",
+        "kind: PodDisruptionBudget",
+        "podManagementPolicy: Parallel",
+        "publishNotReadyAddresses: true",
+        "dnsPolicy: ClusterFirst",
+        "ca_key_file",
+    ] {
+        assert!(fleet.contains(only_fleet) && !balanced.contains(only_fleet), "{only_fleet}");
+    }
+    for inherited in ["externalTrafficPolicy: Local", "enforce: restricted", "live.example.com.zone"] {
+        assert!(fleet.contains(inherited), "{inherited}");
+    }
+    assert!(!fleet.contains("kind: DaemonSet") && !fleet.contains("emptyDir"));
     for only_balanced in
         ["externalTrafficPolicy: Local", "enforce: restricted", "runAsNonRoot: true", "0.0.0.0:5300"]
     {

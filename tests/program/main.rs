@@ -18,6 +18,7 @@ mod expectations;
 mod fleet;
 mod import;
 mod init;
+mod kubernetes;
 mod learn;
 mod metrics;
 mod packaging;
