@@ -193,7 +193,7 @@ pub fn start_with_early_server(
         shutdown,
     };
     let ServerContext { snapshot_cell, stats, requests, audit_log, state_dir, shutdown, .. } = &context;
-    let fleet = FleetHandle::new(&config);
+    let fleet = FleetHandle::new(&config, stats);
     let updates = UpdateService::new(&context, fleet.clone());
     let handle = ServerHandle { context: context.clone(), fleet, updates: updates.clone() };
     let world_map = Arc::new(WorldMapBuilder::new(snapshot_cell, stats));

@@ -24,8 +24,9 @@ const MANIFESTS_DIR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/packaging/kube
 const KUBERNETES_ENV: (&str, &str) = ("KUBERNETES_SERVICE_HOST", "127.0.0.1");
 /// A client network that is closest to the example's cluster `sin`.
 const MALAYSIA: &str = "175.139.142.0/24";
-/// The address of the example's cluster `fra`.
-const FRANKFURT_NODE: [&str; 1] = ["203.0.113.11"];
+/// The address of the cluster `fra`. It replaces the example's documentation address, because destructive
+/// changes to the unmodified example are not held back.
+const FRANKFURT_NODE: [&str; 1] = ["198.18.0.11"];
 const SIGNED: &str = "[dnssec]\nsign = true\n";
 
 /// The pods of the StatefulSet. Each has a directory that stands for the root of its file system.
@@ -97,7 +98,7 @@ impl StatefulSetPods {
 
         let zone_file = |name: &'static str, suffix: &str| {
             let text = read_manifest(&format!("load-balancer/zones/{name}"));
-            (name, text.replace("127.0.0.1:9353", &admin) + suffix)
+            (name, text.replace("127.0.0.1:9353", &admin).replace("203.0.113.11", FRANKFURT_NODE[0]) + suffix)
         };
         let zones = [
             zone_file("clusters.toml", ""),
@@ -281,6 +282,7 @@ fn new_pods_wait_for_the_only_pod_that_has_the_key() {
         // The two new pods are a majority, and have found each other.
         wait_until_unready(pod, &format!("state from `{}`", set.fleet_addrs[2]));
         assert!(set.key_files(ordinal).is_empty());
+        assert_eq!(pod.metric("steerdns_ready"), 0.0);
     }
     // Some storage drivers apply `fsGroup` to all files on every mount.
     fs::set_permissions(&set.key_files(2)[0], Permissions::from_mode(0o660)).unwrap();

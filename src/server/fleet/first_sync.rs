@@ -14,6 +14,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 use super::{Fleet, FleetView};
+use crate::stats::ServerStats;
 use steerdns_config::text::wording::format_list;
 use steerdns_core::base::lock::lock_ignore_poison;
 
@@ -29,37 +30,50 @@ pub(super) enum FirstSyncStage {
     Done,
 }
 
-/// The progress of the first sync, shared by the fleet, key maintenance and `/readyz`.
+/// The progress of the first sync, shared by the fleet and key maintenance.
 #[derive(Debug, Default)]
-pub(crate) struct FirstSync(Mutex<FirstSyncStage>);
+pub(crate) struct FirstSync {
+    stage: Mutex<FirstSyncStage>,
+    /// Holds the state of `/readyz`; `None` if no first sync is required.
+    stats: Option<Arc<ServerStats>>,
+}
 
 impl FirstSync {
+    /// Starts the wait of a new fleet member for the state of the other nameservers. `/readyz`, whose state is
+    /// in `stats`, fails until the wait is over.
+    pub(super) fn start(stats: &Arc<ServerStats>) -> FirstSync {
+        let first_sync = FirstSync { stage: Mutex::default(), stats: Some(Arc::clone(stats)) };
+        first_sync.set_stage(FirstSyncStage::AwaitingPeers("waiting to join the fleet".into()));
+        first_sync
+    }
+
     /// Returns how far this server is in copying the state of its fleet for the first time.
     pub(super) fn stage(&self) -> FirstSyncStage {
-        lock_ignore_poison(&self.0).clone()
+        lock_ignore_poison(&self.stage).clone()
     }
 
-    /// Records how far this server is in copying the state of its fleet for the first time, and logs a
-    /// change.
-    pub(super) fn set_stage(&self, stage: FirstSyncStage) {
-        if std::mem::replace(&mut *lock_ignore_poison(&self.0), stage.clone()) == stage {
+    /// Records how far this server is in copying the state of its fleet for the first time. If that has
+    /// changed, logs it and updates `/readyz`.
+    fn set_stage(&self, stage: FirstSyncStage) {
+        let mut current = lock_ignore_poison(&self.stage);
+        if *current == stage {
             return;
         }
-        let message = match stage {
-            FirstSyncStage::AwaitingPeers(reason) => format!("this nameserver is not ready: {reason}"),
-            FirstSyncStage::AwaitingKeys => "received the fleet's state".into(),
-            FirstSyncStage::Done => "completed the first sync with the fleet".into(),
-        };
-        tracing::info!(target: "steerdns::server::fleet", "{message}");
-    }
-
-    /// Returns why this new fleet member must not receive queries yet, or `None` if it may.
-    pub(crate) fn unready_reason(&self) -> Option<String> {
-        match self.stage() {
-            FirstSyncStage::AwaitingPeers(reason) => Some(reason),
-            FirstSyncStage::AwaitingKeys => Some("waiting for the DNSSEC keys of the signed zones".into()),
+        let cause = match &stage {
+            FirstSyncStage::AwaitingPeers(reason) => Some(reason.clone()),
+            FirstSyncStage::AwaitingKeys => Some("waiting for the DNSSEC keys of any signed zones".into()),
             FirstSyncStage::Done => None,
+        };
+        match &cause {
+            Some(cause) => tracing::info!(target: "steerdns::server::fleet", "not ready: {cause}"),
+            None => {
+                tracing::info!(target: "steerdns::server::fleet", "finished the first sync with the fleet")
+            }
         }
+        if let Some(stats) = &self.stats {
+            stats.readiness().set_first_sync_cause(cause);
+        }
+        *current = stage;
     }
 
     /// Returns whether this new fleet member has received the fleet's state, and only needs to sign its zones

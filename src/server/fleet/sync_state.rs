@@ -8,9 +8,10 @@ use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 
-use super::first_sync::FirstSyncStage;
+use super::first_sync::{FirstSync, FirstSyncStage};
 use super::keys::DNSSEC_KEY_PREFIX;
 use super::{Fleet, FleetHandle};
+use crate::stats::ServerStats;
 use steerdns_config::server::ServerConfig;
 use steerdns_config::text::wording::format_list;
 use steerdns_core::base::lock::lock_ignore_poison;
@@ -56,12 +57,12 @@ impl StoredFleetSync {
 impl FleetHandle {
     /// Creates the handle of a server that has not joined its fleet yet. If the fleet shares a CA key and
     /// this server has never received the fleet's state, the server is not ready until it has.
-    pub(crate) fn new(config: &ServerConfig) -> FleetHandle {
-        let handle = FleetHandle::default();
+    pub(crate) fn new(config: &ServerConfig, stats: &Arc<ServerStats>) -> FleetHandle {
+        let mut handle = FleetHandle::default();
         if config.fleet.as_ref().is_some_and(|fleet| fleet.value.ca_key_file.is_some())
             && !state::read_fleet_sync::<StoredFleetSync>(&config.state).is_ok_and(|stored| stored.is_synced)
         {
-            handle.first_sync.set_stage(FirstSyncStage::AwaitingPeers("waiting to join the fleet".into()));
+            handle.first_sync = Arc::new(FirstSync::start(stats));
         }
         handle
     }

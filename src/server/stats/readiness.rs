@@ -18,6 +18,8 @@ use steerdns_io::state;
 pub(crate) struct ReadinessState {
     withdrawal: Mutex<Option<Withdrawal>>,
     is_shutting_down: AtomicBool,
+    /// What this server is waiting for, if it is a new fleet member that lacks the fleet's state.
+    first_sync_cause: Mutex<Option<String>>,
 }
 
 impl ReadinessState {
@@ -47,6 +49,12 @@ impl ReadinessState {
         std::mem::replace(&mut *lock_ignore_poison(&self.withdrawal), withdrawal)
     }
 
+    /// Makes `/readyz` fail with `cause` because this server is a new fleet member that lacks the state of the
+    /// other nameservers, or ends that if `cause` is `None`.
+    pub(crate) fn set_first_sync_cause(&self, cause: Option<String>) {
+        *lock_ignore_poison(&self.first_sync_cause) = cause;
+    }
+
     /// Makes `/readyz` fail until the process exits.
     pub(crate) fn mark_shutting_down(&self) {
         self.is_shutting_down.store(true, Ordering::Relaxed);
@@ -59,14 +67,16 @@ impl ReadinessState {
 
     /// Returns why `/readyz` fails, or `None` if the server is ready. `snapshot` is the state from which
     /// queries are answered. The text omits the operator's name and reason, because anyone may read it.
-    pub(crate) fn failure_cause(&self, snapshot: &Snapshot) -> Option<&'static str> {
+    pub(crate) fn failure_cause(&self, snapshot: &Snapshot) -> Option<String> {
         if self.is_shutting_down() {
-            Some("shutting down")
+            Some("shutting down".into())
         } else if self.withdrawal().is_some() {
-            Some("withdrawn by an operator")
+            Some("withdrawn by an operator".into())
+        } else if let Some(cause) = &*lock_ignore_poison(&self.first_sync_cause) {
+            Some(cause.clone())
         } else {
             // This ends at most a second after startup, whatever the health checks report.
-            snapshot.is_warming_up.then_some("waiting for the initial health checks")
+            snapshot.is_warming_up.then(|| "waiting for the initial health checks".into())
         }
     }
 

@@ -33,8 +33,8 @@ impl Publisher {
     /// Updates the nodes of the cluster named `key` to a new `list` from its inventory. Does nothing if that
     /// cluster has no inventory, because a reload may have removed it since the list was fetched.
     pub(super) fn apply_node_list(&mut self, key: &Arc<str>, list: &NodeList, now: Instant) {
-        let mut plans = self.pending_reload.iter().map(|pending| &pending.plan).chain([&self.plan]);
-        if !plans.any(|plan| has_inventory(plan, key)) {
+        let pending_plan = self.pending_reload.as_ref().map(|pending| &pending.plan);
+        if !has_inventory(&self.plan, key) && !pending_plan.is_some_and(|plan| has_inventory(plan, key)) {
             return;
         }
         let before = self.memberships.clusters.get(&**key).cloned();
