@@ -318,7 +318,8 @@ fn collect_addresses<'e>(entries: impl Iterator<Item = &'e PoolEntry>) -> Vec<So
     addresses
 }
 
-#[cfg(all(test, target_os = "linux"))]
+#[cfg(test)]
+#[cfg(target_os = "linux")]
 mod tests {
     use super::*;
 

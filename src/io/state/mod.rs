@@ -80,7 +80,7 @@ use steerdns_core::health::target_status::MAX_VERDICT_AGE;
 
 /// All files that must be preserved, in addition to those in [`KEYS_DIR`]. Anything else in the state
 /// directory can be rebuilt or is not ours.
-pub const PERSISTENT_FILES: [&str; 19] = [
+pub const PERSISTENT_FILES: [&str; 20] = [
     VERDICTS_FILE,
     COOKIE_SECRET_FILE,
     SERIALS_FILE,
