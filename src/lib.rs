@@ -67,6 +67,8 @@
 //!   while the old one serves, and applies it completely or not at all.
 //! - **Restart**: systemd holds the listening sockets (`cli/fd_store`), and the next process takes them from
 //!   `net/socket_pool` with the queries that arrived in between.
+//! - **Handover** (`steerdns replace`): `server/handover` starts a new process, and passes it the sockets and the
+//!   state directory while the old DNS threads keep answering.
 //! - **Operator request**: `io/admin` authenticates and parses it, and `server/admin` executes it and writes the
 //!   audit log. `server/fleet` replicates it to the other nameservers.
 //! - **Dynamic update** (RFC 2136): `server/dynamic_update` journals and replicates it before it responds.

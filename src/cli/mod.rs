@@ -6,6 +6,7 @@ pub(crate) mod control;
 pub(crate) mod demo;
 pub(crate) mod drill;
 mod fd_store;
+mod handover;
 pub(crate) mod monitor;
 mod serve;
 pub(crate) mod setup;
@@ -54,6 +55,7 @@ Operations:
   clear      Clear a drain, down or up override (alias: undrain)
   overrides  List drained, forced-down and forced-up nodes
   reload     Reload the configuration
+  replace    Upgrade or restart the server without losing queries
   rollback   Roll the configuration back to an earlier Git commit
   records    List or delete dynamic (RFC 2136) records
   challenge  Publish or remove an ACME DNS-01 challenge
@@ -116,6 +118,7 @@ enum CliSubcommand {
     Key(storage::dnssec_key::KeyArgs),
     Learn(analyze::learn::LearnArgs),
     Reload(control::reload::ReloadArgs),
+    Replace(control::replace::ReplaceArgs),
     Rollback(control::rollback::RollbackArgs),
     Status(monitor::status::StatusArgs),
     Nodes(monitor::nodes::NodesArgs),
@@ -208,6 +211,7 @@ impl CommandLine {
             Some(CliSubcommand::Key(key)) => key.run(),
             Some(CliSubcommand::Learn(learn)) => learn.run(),
             Some(CliSubcommand::Reload(reload)) => reload.run(),
+            Some(CliSubcommand::Replace(replace)) => replace.run(),
             Some(CliSubcommand::Rollback(rollback)) => rollback.run(),
             Some(CliSubcommand::Status(status)) => status.run(),
             Some(CliSubcommand::Nodes(nodes)) => nodes.run(),

@@ -1,14 +1,15 @@
 //! `steerdns serve`: runs the nameserver and handles its signals.
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
 
 use rustix::process::Signal;
-use tokio::runtime;
-use tokio::signal::unix::{SignalKind, signal};
+use tokio::runtime::{self, Runtime};
+use tokio::signal::unix::{self, SignalKind, signal};
 
+use super::handover::complete_handover;
 use super::{ConfigArgs, fd_store, report_failure, shutdown, systemd};
 use steerdns_io::admin::backend::AuditContext;
 use steerdns_io::admin::requests::ReloadRequest;
@@ -17,9 +18,12 @@ use steerdns_io::logs::LogHandle;
 use steerdns_net::socket_pool::SocketPool;
 use steerdns_server::config::initial_config::load_initial_config;
 use steerdns_server::config::load::make_loader;
+use steerdns_server::handover::environment::find_program_path;
+use steerdns_server::handover::new_process::PredecessorProcess;
+use steerdns_server::handover::old_process::SuccessorProcess;
 use steerdns_server::listeners::early_serve::EarlyServeTimer;
 use steerdns_server::listeners::xdp::withhold_capabilities;
-use steerdns_server::start_with_early_server;
+use steerdns_server::{ConfigLoadFn, Server, StartError, start_with_early_server};
 
 /// Run the nameserver.
 ///
@@ -48,29 +52,74 @@ impl ServeArgs {
     }
 }
 
-/// Serves until SIGTERM or SIGINT, and reloads on SIGHUP. `sockets` holds any inherited sockets.
+/// Serves until SIGTERM or SIGINT, or until a new process has taken over. `sockets` holds any inherited
+/// sockets.
 ///
 /// Fails if the server cannot start, or if health check results stop being applied to DNS answers, in which
 /// case a restart is the better option.
 fn run_server(config: PathBuf, logs: &LogHandle, sockets: &Arc<SocketPool>) -> Result<(), String> {
-    let signal_error = |error: io::Error| format!("cannot install signal handlers: {error}");
+    let program = find_program_path();
+    let predecessor = PredecessorProcess::connect()
+        .map_err(|error| format!("cannot connect to the process to replace: {error}"))?;
     let runtime = runtime::Builder::new_current_thread().enable_all().build().map_err(signal_error)?;
     let _entered = runtime.enter();
     // Install this before loading the configuration, which can take seconds. An early SIGHUP would otherwise
     // terminate the process.
     let mut hangup = signal(SignalKind::hangup()).map_err(signal_error)?;
-    systemd::notify_starting();
     let loader = make_loader(config.clone());
-    let early_start = EarlyServeTimer::start(config.clone(), sockets);
-    let initial_config = load_initial_config(&config, &loader);
-    let early_server = early_start.finish();
-    let server = initial_config
-        .and_then(|initial_config| start_with_early_server(early_server, initial_config, &loader, sockets));
-    let server = server
-        .inspect_err(|_| fd_store::remove_passed_sockets(sockets))
-        .map_err(|error| error.to_string())?;
+    let server = match predecessor {
+        Some(predecessor) => predecessor.take_over(&config, &loader, sockets),
+        None => start_without_predecessor(&config, &loader, sockets),
+    };
+    let mut server = server.map_err(|error| error.to_string())?;
     let mut term = signal(SignalKind::terminate()).map_err(signal_error)?;
     let mut interrupt = signal(SignalKind::interrupt()).map_err(signal_error)?;
+    let result = loop {
+        let stop = shutdown::wait_for_shutdown(&server, &mut term, &mut interrupt);
+        let successor = match serve(&server, &program, logs, &runtime, &mut hangup, stop) {
+            Ok(Some(successor)) => successor,
+            result => break result.map(drop),
+        };
+        match complete_handover(server, successor, &config, &loader, &runtime, &mut term, &mut interrupt)? {
+            Some(resumed) => server = resumed,
+            None => return Ok(()),
+        }
+    };
+    systemd::notify_stopping();
+    server.stop();
+    result
+}
+
+/// Loads the configuration at `config` with `loader` and starts the server, outside a handover. `sockets`
+/// holds any sockets that systemd passed.
+fn start_without_predecessor(
+    config: &Path,
+    loader: &ConfigLoadFn,
+    sockets: &Arc<SocketPool>,
+) -> Result<Server, StartError> {
+    systemd::notify_starting();
+    let early_start = EarlyServeTimer::start(config.to_owned(), sockets);
+    let initial_config = load_initial_config(config, loader);
+    let early_server = early_start.finish();
+    initial_config
+        .and_then(|initial_config| start_with_early_server(early_server, initial_config, loader, sockets))
+        .inspect_err(|_| fd_store::remove_passed_sockets(sockets))
+}
+
+/// Announces that `server` is ready, and reloads it on each `hangup` signal until `stop` completes. Returns
+/// earlier, with the new process, once `steerdns replace` has started the executable at `program` and that
+/// process is ready to take over.
+///
+/// Fails if health check results stop being applied to DNS answers.
+fn serve(
+    server: &Server,
+    program: &Path,
+    logs: &LogHandle,
+    runtime: &Runtime,
+    hangup: &mut unix::Signal,
+    stop: impl Future<Output = ()>,
+) -> Result<Option<SuccessorProcess>, String> {
+    server.enable_handover();
     if let Some(admin) = server.admin_address() {
         tracing::info!(target: "steerdns::cli::serve", "serving the dashboard and API on http://{admin}");
     }
@@ -78,7 +127,7 @@ fn run_server(config: PathBuf, logs: &LogHandle, sockets: &Arc<SocketPool>) -> R
     // then send signals.
     let addresses: Vec<_> = server.addresses().iter().map(ToString::to_string).collect();
     tracing::info!(target: "steerdns::cli::serve", "answering on {}", addresses.join(", "));
-    fd_store::store_sockets(sockets);
+    fd_store::store_sockets(server.sockets());
     systemd::notify_ready(&server.status_line());
     // On `systemctl reload`, systemd sends SIGCONT in addition to ExecReload= (ReloadSignal= in
     // packaging/debian/steerdns.service), and waits for these notifications.
@@ -117,18 +166,21 @@ fn run_server(config: PathBuf, logs: &LogHandle, sockets: &Arc<SocketPool>) -> R
         }
         std::future::pending().await
     };
-    let result = runtime.block_on(async {
+    runtime.block_on(async {
         tokio::select! {
-            () = reloads => Ok(()),
-            () = reload_acks => Ok(()),
-            () = log_levels => Ok(()),
-            () = systemd::run_watchdog(&server) => Ok(()),
-            () = shutdown::wait_for_shutdown(&server, &mut term, &mut interrupt) => Ok(()),
+            () = reloads => Ok(None),
+            () = reload_acks => Ok(None),
+            () = log_levels => Ok(None),
+            () = systemd::run_watchdog(server) => Ok(None),
+            () = stop => Ok(None),
+            successor = server.wait_for_successor(program) => Ok(Some(successor)),
             () = server.wait_for_failure() => Err("health check results are no longer being applied to DNS \
                 responses; this is a bug".into()),
         }
-    });
-    systemd::notify_stopping();
-    server.stop();
-    result
+    })
+}
+
+/// Returns the message for an `error` in setting up the handling of signals.
+fn signal_error(error: io::Error) -> String {
+    format!("cannot install signal handlers: {error}")
 }

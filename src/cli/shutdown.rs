@@ -23,7 +23,7 @@ pub(super) async fn wait_for_shutdown(server: &Server, term: &mut Signal, interr
 }
 
 /// Waits until the process receives SIGTERM (`term`) or SIGINT (`interrupt`).
-async fn wait_for_signal(term: &mut Signal, interrupt: &mut Signal) {
+pub(super) async fn wait_for_signal(term: &mut Signal, interrupt: &mut Signal) {
     tokio::select! {
         _ = term.recv() => {}
         _ = interrupt.recv() => {}

@@ -1,7 +1,8 @@
 //! Sends notifications to systemd (sd_notify(3)). They are no-ops without systemd.
 #![allow(clippy::disallowed_methods)] // I/O layer: uses timers.
 
-use std::time::Duration;
+use std::sync::mpsc;
+use std::time::{Duration, Instant};
 
 use sd_notify::{NotifyState, notify, watchdog_enabled};
 
@@ -9,6 +10,8 @@ use steerdns_server::Server;
 
 /// How often the status line is refreshed, unless the watchdog requires a shorter interval.
 const STATUS_INTERVAL: Duration = Duration::from_secs(10);
+/// How long a handover may keep the watchdog from restarting a server that runs no health checks.
+const MAX_KEEPALIVE: Duration = Duration::from_secs(300);
 /// How long the server may take to stop after `shutdown_delay` has passed.
 const STOP_TIMEOUT: Duration = Duration::from_secs(90);
 
@@ -58,6 +61,38 @@ pub(super) fn notify_stopping_after(delay: Duration) {
         NotifyState::ExtendTimeoutUsec(timeout_micros),
         NotifyState::Status("waiting for `shutdown_delay` before stopping"),
     ]);
+}
+
+/// Notifies systemd that the process `pid` replaces this one as the service's main process. systemd then
+/// accepts notifications only from that process.
+pub(super) fn notify_main_pid(pid: u32) {
+    send_notification(&[NotifyState::MainPid(pid)]);
+}
+
+/// Pings systemd's watchdog from a thread until it is dropped, but for at most [`MAX_KEEPALIVE`]. This bridges
+/// the part of a handover in which no health checks run.
+#[derive(Debug)]
+pub(super) struct WatchdogKeepalive {
+    _stop_tx: mpsc::Sender<()>,
+}
+
+impl WatchdogKeepalive {
+    /// Starts pinging systemd's watchdog, if it is enabled.
+    pub(super) fn start() -> WatchdogKeepalive {
+        let (stop_tx, stop_rx) = mpsc::channel();
+        if let Some(timeout) = watchdog_enabled() {
+            let started_at = Instant::now();
+            std::thread::spawn(move || {
+                while started_at.elapsed() < MAX_KEEPALIVE {
+                    send_notification(&[NotifyState::Watchdog]);
+                    if stop_rx.recv_timeout(timeout / 4) != Err(mpsc::RecvTimeoutError::Timeout) {
+                        return;
+                    }
+                }
+            });
+        }
+        WatchdogKeepalive { _stop_tx: stop_tx }
+    }
 }
 
 /// Refreshes the systemd status line and pings its watchdog for as long as health check results are being

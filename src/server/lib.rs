@@ -12,6 +12,7 @@
 //! | module | purpose |
 //! | --- | --- |
 //! | `start`, `lifecycle` | start a server; inspect and stop a running one |
+//! | `handover` | replaces the process with a new one without losing queries |
 //! | `context` | the handles that most tasks need |
 //! | `config` | initial load, reloads, file watching, git sync, rollbacks, the removal guard, background work after a load |
 //! | `listeners` | DNS sockets and threads (plain, TLS, XDP), bind errors, the slow path, early serving, the cookie secret, query logging |
@@ -28,7 +29,7 @@
 //! | `history` | records outages, traffic moves, changes and notifications in the state directory, for reports |
 //! | `stats` | counters and measurements for `/metrics` and `/status`, and the state of `/readyz` |
 //! | `backup` | saves the configuration and state to an archive, and restores them |
-//! | `state_writer` | writes the state directory |
+//! | `state_writer`, `write_permit` | write the state directory, and release it to another process |
 //! | `process` | threads, privileges, resource limits, process metrics, the clock check, and the status line |
 
 mod alerts;
@@ -43,6 +44,7 @@ mod context;
 pub mod dynamic_update;
 mod eviction;
 pub mod fleet;
+pub mod handover;
 pub mod history;
 mod inventory;
 mod lifecycle;
@@ -52,6 +54,7 @@ mod publishing;
 mod start;
 mod state_writer;
 pub mod stats;
+mod write_permit;
 
 pub use lifecycle::Server;
 pub use publishing::handle::ServerHandle;

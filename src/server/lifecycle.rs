@@ -2,7 +2,6 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc as std_mpsc;
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -12,7 +11,7 @@ use tokio::sync::watch;
 
 use crate::config::git_sync::GitSyncCommand;
 use crate::history::recorder::RecorderHandle;
-use crate::listeners::query_log::QueryLoggerHandle;
+use crate::listeners::query_service::QueryService;
 use crate::process::status_line::format_status_line;
 use crate::publishing::handle::ServerHandle;
 use crate::state_writer::StateWriter;
@@ -21,9 +20,8 @@ use steerdns_core::authority::snapshot::SnapshotCell;
 use steerdns_io::state::StateDirLock;
 use steerdns_net::socket_pool::SocketPool;
 
-/// How long a stopping server waits for the responses to queries that its DNS threads deferred, such as
-/// UPDATEs.
-const SLOW_PATH_DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
+/// A timeout that never expires in practice, but can be added to the current time without overflow.
+const WITHOUT_TIMEOUT: Duration = Duration::from_secs(365 * 86_400);
 
 /// A running server.
 #[derive(Debug)]
@@ -31,13 +29,9 @@ pub struct Server {
     pub(crate) addresses: Vec<SocketAddr>,
     pub(crate) admin_address: Option<SocketAddr>,
     pub(crate) handle: ServerHandle,
-    /// Set to stop the DNS threads.
-    pub(crate) stop: Arc<AtomicBool>,
+    pub(crate) queries: QueryService,
     /// Signals the tasks to stop.
     pub(crate) shutdown_tx: watch::Sender<bool>,
-    pub(crate) threads: Vec<JoinHandle<()>>,
-    /// Answers the deferred queries, and exits after the DNS threads.
-    pub(crate) slow_path_task: tokio::task::JoinHandle<()>,
     pub(crate) runtime: Runtime,
     /// Runs only probes.
     pub(crate) probe_runtime: Runtime,
@@ -50,7 +44,6 @@ pub struct Server {
     /// Signaled by the publishing task on every tick, and closed when it exits.
     pub(crate) heartbeat: watch::Receiver<()>,
     pub(crate) config_rx: watch::Receiver<Arc<ServerConfig>>,
-    pub(crate) query_logger: QueryLoggerHandle,
     pub(crate) recorder: Arc<RecorderHandle>,
     /// The threads that write the state directory. They stop after the tasks that queue writes.
     pub(crate) state_writers: [Arc<StateWriter>; 2],
@@ -131,17 +124,27 @@ impl Server {
     /// Stops the server gracefully: stops accepting connections, sends in-flight responses, and saves the
     /// nodes' health status for the next run. Unread queries stay queued in any socket that another process
     /// holds.
-    pub fn stop(self) {
+    pub fn stop(mut self) {
         self.sockets().close_all();
-        self.stop.store(true, Ordering::Relaxed);
-        for thread in self.threads {
-            let _ = thread.join();
-        }
         // Deferred queries need the other tasks, so those stop afterward.
-        let slow_path_task = self.slow_path_task;
-        let _ = self
-            .runtime
-            .block_on(async { tokio::time::timeout(SLOW_PATH_DRAIN_TIMEOUT, slow_path_task).await });
+        self.queries.stop_answering();
+        // The git sync thread interrupts any running git process, which can take a moment.
+        let (queries, _state_lock) = self.stop_tasks(Duration::from_secs(1), Duration::from_secs(2));
+        queries.shut_down();
+    }
+
+    /// Stops everything but answering queries, and blocks until nothing in this process writes the state
+    /// directory anymore. Returns the part that still answers, from the last snapshot, and the lock that
+    /// keeps `steerdns restore` out of the directory.
+    pub(crate) fn release_state_dir(self) -> (QueryService, StateDirLock) {
+        self.state_writers.iter().for_each(|writer| writer.permit.revoke());
+        self.stop_tasks(WITHOUT_TIMEOUT, WITHOUT_TIMEOUT)
+    }
+
+    /// Stops all tasks and threads except those that answer queries, and saves the state. Waits up to
+    /// `git_timeout` for the git sync thread, and `blocking_timeout` for blocking tasks. Returns the part that
+    /// answers queries, and the lock on the state directory.
+    fn stop_tasks(self, git_timeout: Duration, blocking_timeout: Duration) -> (QueryService, StateDirLock) {
         let _ = self.shutdown_tx.send(true);
         let _ = self.publisher_thread.join();
         self.probe_runtime.shutdown_background();
@@ -151,12 +154,10 @@ impl Server {
         if let Some(git_sync) = &self.handle.context.git_sync {
             git_sync.send(GitSyncCommand::Shutdown);
         }
-        // The thread interrupts any running git process, which can take a moment.
-        let _ = self.git_sync_done.recv_timeout(Duration::from_secs(1));
-        self.runtime.shutdown_timeout(Duration::from_secs(2));
+        let _ = self.git_sync_done.recv_timeout(git_timeout);
+        self.runtime.shutdown_timeout(blocking_timeout);
         self.state_writers.iter().for_each(|writer| writer.shutdown());
         self.recorder.shutdown();
-        self.query_logger.shutdown();
-        drop(self.state_lock);
+        (self.queries, self.state_lock)
     }
 }

@@ -4,6 +4,7 @@
 use std::collections::VecDeque;
 use std::fmt;
 use std::net::{SocketAddr, TcpListener};
+use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::mpsc as std_mpsc;
@@ -34,6 +35,7 @@ use crate::dynamic_update::initial_sync;
 use crate::dynamic_update::store::JournalStore;
 use crate::eviction::supervise_eviction;
 use crate::fleet::{self, FleetHandle};
+use crate::handover::tracker::HandoverTracker;
 use crate::history::HistoryWriter;
 use crate::history::recorder::RecorderHandle;
 use crate::inventory::supervise_inventories;
@@ -42,7 +44,9 @@ use crate::listeners::BoundListeners;
 use crate::listeners::bind_policy::log_missing_addresses;
 use crate::listeners::cookie_secret::LocalCookieSecret;
 use crate::listeners::early_serve::{DnsThreads, EarlyServer, ListenerState};
+use crate::listeners::query_service::QueryService;
 use crate::listeners::slow_path;
+use crate::listeners::start_gate::StartGate;
 use crate::listeners::xdp::drop_capabilities;
 use crate::process::clock_check;
 use crate::process::file_budget::raise_open_file_limit;
@@ -78,6 +82,7 @@ use steerdns_core::observability::alert::large_removal::LargeRemoval;
 use steerdns_core::topology::membership::Memberships;
 use steerdns_io::admin::backend::SharedBackend;
 use steerdns_io::admin::events::EventKind;
+use steerdns_io::admin::responses::ReplaceState;
 use steerdns_io::clock::duration_to_millis;
 use steerdns_io::load::geo_data::ActiveGeoSources;
 use steerdns_io::load::{LoadedConfig, TrackedLoad};
@@ -113,6 +118,34 @@ pub fn start_with_early_server(
     loader: &ConfigLoadFn,
     sockets: &Arc<SocketPool>,
 ) -> Result<Server, StartError> {
+    start_in_mode(StartMode::Ordinary(early_server.map(Box::new)), initial, loader, sockets)
+}
+
+/// What is already running when a server starts.
+pub(crate) enum StartMode {
+    /// At most the temporary server that answers for static names during a slow initial load.
+    Ordinary(Option<Box<EarlyServer>>),
+    /// A server that is suspended for a handover. Its control socket is inherited, and its DNS threads answer
+    /// all queries until `gate` opens.
+    Takeover { control_listener: OwnedFd, gate: StartGate },
+}
+
+/// Starts all parts of a server for the configuration `initial`, next to what `mode` says is already running.
+/// `loader` loads the configuration for each reload, and `sockets` provides the listening sockets.
+pub(crate) fn start_in_mode(
+    mode: StartMode,
+    initial: InitialConfig,
+    loader: &ConfigLoadFn,
+    sockets: &Arc<SocketPool>,
+) -> Result<Server, StartError> {
+    let (early_server, control_listener, gate, replace_state) = match mode {
+        StartMode::Ordinary(early) => {
+            (early.map(|early| *early), None, StartGate::default(), ReplaceState::Idle)
+        }
+        StartMode::Takeover { control_listener, gate } => {
+            (None, Some(control_listener), gate, ReplaceState::Running)
+        }
+    };
     let InitialConfig { mut loaded, file_versions, rejection_errors, pending_removals } = initial;
     let meets_expectations = log_load_diagnostics(&loaded);
     let sources = ActiveGeoSources::new(std::mem::take(&mut loaded.geo_data));
@@ -127,11 +160,9 @@ pub fn start_with_early_server(
                 // An early server that failed or was stopped may have used some of the sockets.
                 sockets.release_all();
                 let stats = ServerStats::new(Instant::now()).with_start_time(unix_now());
-                (
-                    Arc::default(),
-                    Arc::new(stats),
-                    ListenerState::Bound(BoundListeners::bind(&loaded.server, sockets)?),
-                )
+                let mut listeners = BoundListeners::bind(&loaded.server, sockets)?;
+                listeners.gate = gate;
+                (Arc::default(), Arc::new(stats), ListenerState::Bound(listeners))
             }
         };
     let admin_listener = bind_remaining_sockets(&loaded.server, listener_state.addresses(), sockets, &stats)?;
@@ -195,17 +226,21 @@ pub fn start_with_early_server(
     let ServerContext { snapshot_cell, stats, requests, audit_log, state_dir, shutdown, .. } = &context;
     let fleet = FleetHandle::new(&config, stats);
     let updates = UpdateService::new(&context, fleet.clone());
-    let handle = ServerHandle { context: context.clone(), fleet, updates: updates.clone() };
+    let handover = Arc::new(HandoverTracker::new(&config, audit_log, replace_state));
+    let handle = ServerHandle { context: context.clone(), fleet, updates: updates.clone(), handover };
     let world_map = Arc::new(WorldMapBuilder::new(snapshot_cell, stats));
     control.spawn(Arc::clone(&world_map).evict_idle_cache());
     control.spawn(track_drains(handle.clone()));
     let addresses = listener_state.addresses().to_vec();
     let backend: SharedBackend = Arc::new(ServerBackend::new(&config, handle.clone(), world_map, addresses));
     stats.readiness().restore(state_dir);
+    if replace_state == ReplaceState::Running {
+        stats.readiness().ignore_warmup();
+    }
     restore_alert_status(state_dir, stats);
     let (admin_address, admin_task) =
         start_admin_listener(&control, admin_listener, &backend, shutdown)?.unzip();
-    let control_task = start_control_socket(&control, &config, &backend, stats, shutdown)?;
+    let control_task = start_control_socket(&control, &config, &backend, &handle, control_listener)?;
     #[cfg(unix)]
     log_security_warnings(&config);
 
@@ -213,7 +248,8 @@ pub fn start_with_early_server(
         listener_state.ensure_serving(&config, snapshot_cell, stats)?;
     let config_tx = watch::Sender::new(Arc::clone(&config));
     let query_logger = taps.start_logger(config_tx.subscribe(), Arc::clone(stats))?;
-    let slow_path_task = control.spawn(slow_path::run_slow_path(
+    let slow_path_runtime = build_runtime("slow path")?;
+    let slow_path_task = slow_path_runtime.spawn(slow_path::run_slow_path(
         slow_path_queue,
         Arc::clone(snapshot_cell),
         Arc::clone(stats),
@@ -290,10 +326,8 @@ pub fn start_with_early_server(
         addresses,
         admin_address,
         handle,
-        stop,
+        queries: QueryService { stop, threads, slow_path_runtime, slow_path_task, query_logger },
         shutdown_tx,
-        threads,
-        slow_path_task,
         runtime: control,
         probe_runtime,
         publisher_thread,
@@ -301,7 +335,6 @@ pub fn start_with_early_server(
         git_sync_done,
         heartbeat: heartbeat_rx,
         config_rx,
-        query_logger,
         recorder,
         state_writers: [context.state_writer, last_good_writer],
         state_lock,

@@ -18,6 +18,7 @@ use std::time::{Duration, Instant};
 use crate::alerts::unix_now;
 use crate::publishing::requests::SHUTTING_DOWN;
 use crate::stats::ServerStats;
+use crate::write_permit::WritePermit;
 use steerdns_core::base::lock::lock_ignore_poison;
 
 /// Initial and maximum delay before retrying a failed write. The delay doubles after each failure.
@@ -32,6 +33,8 @@ type WriteCallback = Box<dyn FnOnce(&Result<(), String>) + Send>;
 pub(crate) struct StateWriter {
     queue: Arc<WriteQueue>,
     thread: Mutex<Option<JoinHandle<()>>>,
+    /// Guards the writes that [`StateWriter::shutdown`] does not wait for.
+    pub(crate) permit: Arc<WritePermit>,
 }
 
 #[derive(Default)]
@@ -83,7 +86,7 @@ impl StateWriter {
         let queue = Arc::<WriteQueue>::default();
         let (thread_queue, stats) = (Arc::clone(&queue), Arc::clone(stats));
         let thread = spawn(Box::new(move || run_writer(&thread_queue, &stats)));
-        StateWriter { queue, thread: Mutex::new(thread) }
+        StateWriter { queue, thread: Mutex::new(thread), permit: Arc::default() }
     }
 
     /// Queues `write`, a closure that saves the state file `file`, to run on the background writer thread. It

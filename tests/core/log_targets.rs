@@ -37,6 +37,7 @@ const TARGETS: &[&str] = &[
     "steerdns::server::fleet::outside",
     "steerdns::server::following",
     "steerdns::server::front",
+    "steerdns::server::handover",
     "steerdns::server::inventory",
     "steerdns::server::keeping",
     "steerdns::server::listening",

@@ -21,6 +21,7 @@ mod init;
 mod kubernetes;
 mod learn;
 mod metrics;
+mod package_upgrade;
 mod packaging;
 mod probes;
 mod probes_http;

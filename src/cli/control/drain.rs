@@ -148,8 +148,8 @@ fn resolve_target(server: &ControlClient, target: &str) -> Result<String, String
     }
 }
 
-/// Parses the value of `--timeout`, a duration with a unit such as `90s`, which limits how long to wait for
-/// drained nodes.
-fn parse_timeout(text: &str) -> Result<Duration, String> {
+/// Parses the value of `--timeout`, a duration with a unit such as `90s`, which limits how long a command
+/// waits.
+pub(super) fn parse_timeout(text: &str) -> Result<Duration, String> {
     parse_duration(text).ok_or_else(|| "expected a duration with a unit, such as `90s` or `10m`".to_owned())
 }

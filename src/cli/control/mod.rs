@@ -8,5 +8,6 @@ pub(crate) mod fleet;
 pub(crate) mod overrides;
 pub(crate) mod records;
 pub(crate) mod reload;
+pub(crate) mod replace;
 pub(crate) mod rollback;
 pub(crate) mod withdrawal;

@@ -109,6 +109,17 @@ impl FromRequestParts<SharedBackend> for OperatorAccess {
 }
 
 impl OperatorAccess {
+    /// Rejects the request with status 403 unless it arrived on the control socket.
+    pub(crate) fn require_control_socket(&self) -> Result<(), ApiError> {
+        match self.peer {
+            AdminPeer::ControlSocket(_) => Ok(()),
+            AdminPeer::Http(..) => Err(ApiError::new(
+                StatusCode::FORBIDDEN,
+                "this request is accepted only on the control socket; run the command on the nameserver",
+            )),
+        }
+    }
+
     /// Returns the audit log identity of the operator who sent a request: the `name` that the request claims,
     /// and the IP address or Unix user ID that it came from. The access token's name is always included, so
     /// that an operator cannot impersonate another.

@@ -10,7 +10,7 @@ use super::error::AdminError;
 use super::events::EventLog;
 use super::explain_request::ExplainRequest;
 use super::requests::{ChangeRequest, HistoryRequest, MapRequest, PushedLoad, RecordQuery};
-use super::responses::{ChangeResponse, DrillStatus, ListedRecord};
+use super::responses::{ChangeResponse, DrillStatus, ListedRecord, ReplaceStatus};
 use super::token_auth::TokenAuthenticator;
 use steerdns_core::authority::impact::coverage_map::CoverageMap;
 use steerdns_core::base::metrics::Exposition;
@@ -74,6 +74,9 @@ pub trait AdminBackend: Send + Sync {
     /// Returns the status of the drill (a failover test that makes chosen nodes fail) with this ID, or of the
     /// latest drill. A drill ends early unless it is polled by ID.
     async fn poll_drill(&self, id: Option<u64>) -> Result<DrillStatus, AdminError>;
+
+    /// Returns the state of the current or latest handover to a new server process (`steerdns replace`).
+    fn replace_status(&self) -> ReplaceStatus;
 
     /// Applies a change and records it, with its outcome, in the audit log. Completes even if the future is
     /// dropped.

@@ -89,12 +89,13 @@ pub async fn bind(path: &Path) -> Result<UnixListener, ControlBindError> {
 }
 
 /// Serves admin requests until `shutdown` completes, then deletes the socket unless another server has
-/// replaced it.
+/// replaced it or `is_passed_on` says that another server will continue to use it.
 pub async fn serve(
     listener: UnixListener,
     path: &Path,
     backend: SharedBackend,
     shutdown: impl Future<Output = ()> + Send + 'static,
+    is_passed_on: impl FnOnce() -> bool,
 ) -> io::Result<()> {
     let inode = |path: &Path| std::fs::metadata(path).map(|metadata| metadata.ino()).ok();
     let bound_inode = inode(path);
@@ -105,7 +106,7 @@ pub async fn serve(
         served = served.into_future() => served,
         () = drain_deadline => Ok(()),
     };
-    if inode(path) == bound_inode {
+    if inode(path) == bound_inode && !is_passed_on() {
         let _ = std::fs::remove_file(path);
     }
     served

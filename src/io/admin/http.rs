@@ -183,6 +183,10 @@ mod tests {
             id.map(|_| DrillStatus::default()).ok_or_else(|| AdminError::not_found("none"))
         }
 
+        fn replace_status(&self) -> crate::admin::responses::ReplaceStatus {
+            Default::default()
+        }
+
         async fn apply_change(
             self: Arc<Self>,
             _: ChangeRequest,

@@ -14,6 +14,8 @@ use steerdns_core::observability::history::period::ReportPeriod;
 pub enum ChangeRequest {
     /// Reload the configuration.
     Reload(ReloadRequest),
+    /// Hand over to a new server process.
+    Replace(ReplaceRequest),
     /// Set or clear an override.
     Override(OverrideRequest),
     /// Publish or remove an ACME challenge.
@@ -49,6 +51,20 @@ pub struct ReloadRequest {
     pub who: String,
     /// The operator's reason, for the audit log.
     #[serde(deserialize_with = "or_default")]
+    pub why: String,
+}
+
+/// The body of `POST /replace`. Unknown keys are ignored, because the command is usually of a later release
+/// than the server.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ReplaceRequest {
+    /// How long the new process may take to load the configuration, in milliseconds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub timeout_ms: Option<u64>,
+    /// The operator's name.
+    pub who: String,
+    /// The operator's reason, for the audit log.
     pub why: String,
 }
 

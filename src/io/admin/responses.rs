@@ -9,12 +9,43 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, Serialize)]
 #[serde(untagged)]
 pub enum ChangeResponse {
-    /// The response to every change except a drill.
+    /// The response to every change except a drill or a handover.
     Outcome(ChangeOutcome),
     /// A drill was started, or described in a dry run.
     DrillStarted(DrillDescription),
     /// A drill was stopped.
     DrillStopped(DrillStatus),
+    /// A handover to a new server process was started, or cannot work.
+    Replace(ReplaceStatus),
+}
+
+/// The stage of a handover to a new server process.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum ReplaceState {
+    /// This process has not been part of a handover.
+    #[default]
+    Idle,
+    /// A handover is in progress.
+    Running,
+    /// This process has taken over, and the old one has stopped answering.
+    Succeeded,
+    /// The new process failed, and this one is still serving.
+    Failed,
+    /// The request was rejected because a handover cannot work for this server.
+    Unsupported,
+}
+
+/// The response to `GET /replace` and `POST /replace`.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ReplaceStatus {
+    /// The stage of the current or latest handover.
+    pub state: ReplaceState,
+    /// The message for the operator. Empty until the handover has ended.
+    pub outcome: String,
+    /// The ID of the process that responded.
+    pub pid: u32,
 }
 
 /// The result of a successful change.

@@ -38,6 +38,10 @@ use steerdns_core::base::metrics::{Counter, Exposition, MetricKind, sum_counters
 /// has freed the missing descriptor.
 const ACCEPT_ERROR_DELAY: Duration = Duration::from_millis(50);
 
+/// How long open connections are still served normally at shutdown, so that a client that has only just
+/// connected gets a response to its query.
+const FIRST_QUERY_GRACE: Duration = Duration::from_millis(250);
+
 /// Limits for the connections of one thread, or of one `net::quic` socket. `[tcp]` and `[https]` in
 /// steerdns.toml set the first three, and have their own defaults.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -193,6 +197,9 @@ pub fn serve(
         for task in accept_tasks {
             task.abort();
             let _ = task.await;
+        }
+        if ConnectionCounters::count_open(std::slice::from_ref(&state.counters)) > 0 {
+            sleep(FIRST_QUERY_GRACE).await;
         }
         drain.send_replace(true);
         let connections = state.connections.borrow_mut().take_all_tasks();

@@ -35,7 +35,9 @@ use steerdns_io::admin::explain_request::ExplainRequest;
 use steerdns_io::admin::requests::{
     ChangeRequest, HistoryRequest, LoadReporter, MapRequest, PushedLoad, RecordQuery,
 };
-use steerdns_io::admin::responses::{ChangeOutcome, ChangeResponse, DrillStatus, ListedRecord};
+use steerdns_io::admin::responses::{
+    ChangeOutcome, ChangeResponse, DrillStatus, ListedRecord, ReplaceStatus,
+};
 use steerdns_io::admin::token_auth::TokenAuthenticator;
 
 /// Connects the admin routes to the server's components.
@@ -87,6 +89,9 @@ impl ServerBackend {
             ChangeRequest::RemoveServer(request) => handle.remove_server(&request, audit).await?,
             ChangeRequest::Withdraw(request) => withdraw_server(&self.context, &request, audit).await?,
             ChangeRequest::Announce(request) => announce_server(&self.context, &request, audit).await?,
+            ChangeRequest::Replace(request) => {
+                return handle.handover.request_handover(&request, audit).await.map(ChangeResponse::Replace);
+            }
             ChangeRequest::StartDrill(request) => {
                 let description = start_drill(&request, audit, handle, &self.addresses).await?;
                 return Ok(ChangeResponse::DrillStarted(description));
@@ -214,6 +219,11 @@ impl AdminBackend for ServerBackend {
     /// ending early.
     async fn poll_drill(&self, id: Option<u64>) -> Result<DrillStatus, AdminError> {
         self.context.requests.call(|reply| PublisherRequest::PollDrill(id, reply)).await
+    }
+
+    /// Returns the state of the current or latest handover to a new server process.
+    fn replace_status(&self) -> ReplaceStatus {
+        self.handle.handover.status()
     }
 
     /// Applies an operator's change request and records it in the audit log, even if the caller drops the

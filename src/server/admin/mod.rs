@@ -8,6 +8,7 @@ pub(crate) mod world_map;
 
 use std::io;
 use std::net::{SocketAddr, TcpListener};
+use std::os::fd::{AsFd, OwnedFd};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -16,8 +17,10 @@ use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 
 use crate::alerts::unix_now;
+use crate::context::ServerContext;
 use crate::listeners::bind_policy::is_first_start;
 use crate::listeners::format_bind_error;
+use crate::publishing::handle::ServerHandle;
 use crate::start::StartError;
 use crate::stats::ServerStats;
 use steerdns_config::server::ServerConfig;
@@ -77,16 +80,26 @@ pub(crate) fn start_admin_listener(
 const BIND_RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Starts the control socket and returns a task that finishes after the last response is sent. If a disk
-/// error prevents creating the socket, the server still starts and keeps retrying.
+/// error prevents creating the socket, the server still starts and keeps retrying. In a handover,
+/// `inherited` is the previous server's listener, with the commands that are queued in it.
 pub(crate) fn start_control_socket(
     runtime: &Runtime,
     config: &ServerConfig,
     backend: &SharedBackend,
-    stats: &Arc<ServerStats>,
-    shutdown: &watch::Receiver<bool>,
+    handle: &ServerHandle,
+    inherited: Option<OwnedFd>,
 ) -> Result<JoinHandle<()>, StartError> {
-    let path = control::socket_path(&config.state);
-    let initial = match runtime.block_on(control::bind(&path)) {
+    let ServerContext { stats, shutdown, .. } = &handle.context;
+    let (path, handover) = (control::socket_path(&config.state), Arc::clone(&handle.handover));
+    let opened = runtime.block_on(async {
+        match inherited {
+            Some(listener) => tokio::net::UnixListener::from_std(listener.into()).map_err(|error| {
+                ControlBindError::Fatal(format!("cannot use the inherited control socket: {error}"))
+            }),
+            None => control::bind(&path).await,
+        }
+    });
+    let initial = match opened {
         Ok(listener) => Some(listener),
         Err(ControlBindError::Fatal(message)) => return Err(StartError(message)),
         Err(ControlBindError::Transient(message)) => {
@@ -115,13 +128,15 @@ pub(crate) fn start_control_socket(
         if stats.write_errors().record_success(SOCKET_FILE, Instant::now()) {
             tracing::info!(target: "steerdns::server::desks", "the control socket `{}` is now available", path.display());
         }
+        handover.keep_control_listener(listener.as_fd());
         let events = Arc::clone(backend.events());
         let stopped = async move {
             let _ = shutdown.wait_for(|shutdown| *shutdown).await;
             // Clients that stream events must not block shutdown.
             events.close();
         };
-        if let Err(error) = control::serve(listener, &path, backend, stopped).await {
+        let is_passed_on = move || handover.is_running();
+        if let Err(error) = control::serve(listener, &path, backend, stopped, is_passed_on).await {
             tracing::error!(target: "steerdns::server::desks", "the control socket failed: {error}");
         }
     }))

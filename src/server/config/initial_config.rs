@@ -86,9 +86,7 @@ pub fn load_initial_config(config_path: &Path, loader: &ConfigLoadFn) -> Result<
     let (rejection_errors, pending_removals, usable) = match load_result.result {
         Err(rejection_errors) => (rejection_errors, None, None),
         Ok(loaded) => {
-            let trusted = state::read_parent_ds(&loaded.server.state).unwrap_or_default();
-            let too_early = find_premature_unsigning(&loaded.plan, &trusted, unix_now().as_secs());
-            let unsigned: Vec<Diagnostic> = too_early.into_iter().map(Diagnostic::global_error).collect();
+            let unsigned = find_unsigned_too_early(&loaded);
             match find_unconfirmed_removals(&loaded) {
                 _ if !unsigned.is_empty() => (unsigned, None, Some(loaded)),
                 Some((errors, pending_removals)) => (errors, Some(pending_removals), Some(loaded)),
@@ -134,6 +132,38 @@ pub fn load_initial_config(config_path: &Path, loader: &ConfigLoadFn) -> Result<
             ))
         }
     }
+}
+
+/// Loads the configuration for the new process of a handover, which must fail where a reload would, because
+/// the old process keeps serving. Unlike [`load_initial_config`], this leaves the Git checkout alone.
+///
+/// # Errors
+/// Returns the configuration's errors and failed expectations, or its unconfirmed destructive change.
+pub(crate) fn load_without_fallback(
+    config_path: &Path,
+    loader: &ConfigLoadFn,
+) -> Result<InitialConfig, StartError> {
+    tune_allocator();
+    let mut load_result = loader(None);
+    load_result.result = load_result
+        .result
+        .and_then(LoadedConfig::require_expectations_met)
+        .and_then(|loaded| reject_emptied_files(config_path, loaded))
+        .and_then(check_stored_record_limits)
+        .and_then(|loaded| {
+            let mut errors = find_unsigned_too_early(&loaded);
+            errors.extend(find_unconfirmed_removals(&loaded).into_iter().flat_map(|(removals, _)| removals));
+            if errors.is_empty() { Ok(loaded) } else { Err(errors) }
+        });
+    InitialConfig::from_load(load_result)
+}
+
+/// Returns an error for each zone that `loaded` no longer signs although resolvers may still trust its DS
+/// record.
+fn find_unsigned_too_early(loaded: &LoadedConfig) -> Vec<Diagnostic> {
+    let trusted = state::read_parent_ds(&loaded.server.state).unwrap_or_default();
+    let too_early = find_premature_unsigning(&loaded.plan, &trusted, unix_now().as_secs());
+    too_early.into_iter().map(Diagnostic::global_error).collect()
 }
 
 /// Checks at startup whether `loaded` removes so many services or addresses, compared with the last accepted

@@ -9,6 +9,7 @@ use crate::backup::last_good;
 use crate::process::threads::spawn_idle;
 use crate::publishing::requests::PublisherSender;
 use crate::state_writer::StateWriter;
+use crate::write_permit::WritePermit;
 use steerdns_config::server::ServerConfig;
 use steerdns_core::authority::plan::input::GitCommit;
 use steerdns_core::observability::alert::file_faults::FileFault;
@@ -47,19 +48,22 @@ pub(crate) fn spawn_post_load_work(
     if let Some(LastGoodSource { config, file_versions, commit, unusable_sources }) =
         source.filter(|_| work.is_some())
     {
+        let permit = Arc::clone(&last_good_writer.permit);
         last_good_writer.enqueue(last_good::LAST_GOOD_FILE, move || {
-            let result =
-                last_good::save_last_good(&config, &file_versions, commit.as_ref(), &unusable_sources);
+            let save =
+                || last_good::save_last_good(&config, &file_versions, commit.as_ref(), &unusable_sources);
+            let result = permit.run(save).unwrap_or(Ok(()));
             release_free_memory();
             result
         });
     }
+    let permit = Arc::clone(&last_good_writer.permit);
     let body = move || {
         if let Some(work) = work {
             // Run one at a time, because all runs write the same files.
             let lock = work.write_lock();
             let _guard = lock.lock();
-            run_map_maintenance(work, &requests, &audit_log);
+            run_map_maintenance(work, &permit, &requests, &audit_log);
         }
         release_free_memory();
     };
@@ -73,9 +77,14 @@ pub(crate) fn spawn_post_load_work(
 
 /// Saves the compiled routing maps (from client network to preferred clusters) for the next start, and
 /// verifies that the GeoIP databases they came from are unchanged. Logs a failed write, and reloads if a
-/// database has changed unnoticed.
-fn run_map_maintenance(work: MapCacheUpdate, requests: &PublisherSender, audit_log: &AuditLog) {
-    match work.run() {
+/// database has changed unnoticed. Does nothing if `permit` to write the state directory has been revoked.
+fn run_map_maintenance(
+    work: MapCacheUpdate,
+    permit: &WritePermit,
+    requests: &PublisherSender,
+    audit_log: &AuditLog,
+) {
+    match permit.run(|| work.run()).unwrap_or(Ok(())) {
         Ok(()) => {}
         Err(MapCacheError::WriteFailed(error)) => {
             tracing::warn!(

@@ -33,7 +33,7 @@ use crate::listeners::cookie_secret::LocalCookieSecret;
 use crate::process::threads::spawn_background;
 use crate::publishing::requests::{
     ExpectationMode, OperatorConfirmation, PublisherRequest, ReloadError, ReloadJob, ReloadReplySender,
-    ReloadReport,
+    ReloadReport, SHUTTING_DOWN,
 };
 use crate::start::ConfigLoadFn;
 use crate::state_writer::StateWriter;
@@ -146,6 +146,7 @@ impl ConfigReloader {
         let (non_empty_files, baseline) =
             (Arc::clone(&self.non_empty_files), Arc::clone(&self.removal_guard.baseline));
         let config = Arc::clone(&self.active_config);
+        let write_permit = Arc::clone(&self.last_good_writer.permit);
         // A rollback, `--accept-losses` and `--last-good` need no confirmation, because the operator has
         // already chosen the configuration.
         let needs_confirmation = reload.confirmation == OperatorConfirmation::Unconfirmed
@@ -186,7 +187,9 @@ impl ConfigReloader {
                     }
                 }
                 if let Ok(loaded) = &mut load_result.result
-                    && let Err(errors) = key_manager.attach_signers(&mut loaded.plan, Some(&current))
+                    && let Err(errors) = write_permit
+                        .run(|| key_manager.attach_signers(&mut loaded.plan, Some(&current)))
+                        .unwrap_or_else(|| Err(vec![SHUTTING_DOWN.to_owned()]))
                 {
                     load_result.result = Err(errors.into_iter().map(Diagnostic::global_error).collect());
                 }

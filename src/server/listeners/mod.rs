@@ -4,7 +4,9 @@ pub(crate) mod bind_policy;
 pub(crate) mod cookie_secret;
 pub mod early_serve;
 pub(crate) mod query_log;
+pub(crate) mod query_service;
 pub(crate) mod slow_path;
+pub(crate) mod start_gate;
 mod surplus;
 pub(crate) mod tls;
 #[cfg(unix)]
@@ -17,11 +19,11 @@ use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 
 use self::query_log::QueryTapSet;
+use self::start_gate::StartGate;
 use self::tls::EncryptedListeners;
 use self::xdp::XdpEngine;
 use crate::alerts::unix_now;
 use crate::process::file_budget::FileBudget;
-use crate::process::threads::spawn_named;
 use crate::start::StartError;
 use crate::stats::ServerStats;
 use steerdns_config::server::ServerConfig;
@@ -48,6 +50,8 @@ pub(crate) struct BoundListeners {
     encrypted: Option<Box<EncryptedListeners>>,
     /// The attached XDP engine, or why it is unavailable. `None` if XDP is not configured.
     xdp: Option<Result<Box<XdpEngine>, String>>,
+    /// Delays the threads that read the sockets.
+    pub(crate) gate: StartGate,
 }
 
 impl BoundListeners {
@@ -62,8 +66,9 @@ impl BoundListeners {
         let addresses = plain.iter().map(|bound| bound.address).collect();
         let encrypted =
             config.https.as_ref().map(|https| Box::new(EncryptedListeners::bind(&https.value, sockets)));
-        let sockets = Arc::clone(sockets);
-        let mut result = BoundListeners { addresses, plain, bind_errors, sockets, encrypted, xdp: None };
+        let (sockets, gate) = (Arc::clone(sockets), StartGate::default());
+        let mut result =
+            BoundListeners { addresses, plain, bind_errors, sockets, encrypted, xdp: None, gate };
         result.xdp = config
             .udp
             .xdp
@@ -127,7 +132,7 @@ impl BoundListeners {
                 if index == 0 {
                     first_sockets.push((listeners.address, Arc::clone(&socket)));
                 }
-                threads.push(spawn_named("dns-udp", move || {
+                threads.push(self.gate.spawn("dns-udp", move || {
                     log_thread_error(match engine {
                         #[cfg(target_os = "linux")]
                         UdpEngine::Auto | UdpEngine::Mmsg => {
@@ -167,7 +172,7 @@ impl BoundListeners {
             let counts = Arc::<ConnectionCounters>::default();
             stats.register_tcp_counters(&counts);
             let (handler_context, worker) = (handler_context.clone(), taps.attach_tap(Worker::default())?);
-            threads.push(spawn_named("dns-tcp", move || {
+            threads.push(self.gate.spawn("dns-tcp", move || {
                 log_thread_error(stream::serve(streams, &handler_context, worker, limits, counts));
             }));
         }
@@ -177,6 +182,7 @@ impl BoundListeners {
                 handler_context,
                 stats,
                 taps,
+                &self.gate,
             )?);
         }
         Ok(threads)

@@ -9,9 +9,10 @@ use std::time::Duration;
 use tokio::time::interval;
 
 use super::query_log::QueryTapSet;
+use super::start_gate::StartGate;
 use super::{format_bind_error, log_thread_error};
 use crate::alerts::unix_now;
-use crate::process::threads::{lower_thread_priority, spawn_dedicated_task, spawn_named};
+use crate::process::threads::{lower_thread_priority, spawn_dedicated_task};
 use crate::start::StartError;
 use crate::stats::ServerStats;
 use crate::stats::encrypted::EncryptedStats;
@@ -93,12 +94,14 @@ impl EncryptedListeners {
 
     /// Starts one TLS and HTTP thread per core, one QUIC thread, and one thread that reloads a changed
     /// certificate. The TLS and HTTP threads together keep at most `max_tls_connections` connections open.
+    /// The sockets are not read until `gate` is open.
     pub(crate) fn spawn_threads(
         self,
         max_tls_connections: usize,
         handler_context: &HandlerContext,
         stats: &ServerStats,
         taps: &mut QueryTapSet,
+        gate: &StartGate,
     ) -> Result<Vec<JoinHandle<()>>, StartError> {
         let EncryptedListeners { settings, identity, https, dot, doq, bind_errors } = self;
         for message in bind_errors {
@@ -168,7 +171,7 @@ impl EncryptedListeners {
             let counts = Arc::<stream::ConnectionCounters>::default();
             listener_stats.tls_counters.push(Arc::clone(&counts));
             let (handler_context, worker) = (handler_context.clone(), taps.attach_tap(Worker::default())?);
-            threads.push(spawn_named("dns-tls", move || {
+            threads.push(gate.spawn("dns-tls", move || {
                 lower_thread_priority();
                 log_thread_error(stream::serve(listeners, &handler_context, worker, thread_limits, counts));
             }));
@@ -184,7 +187,7 @@ impl EncryptedListeners {
             });
             let sockets: Vec<_> = sockets.collect();
             let (handler_context, worker) = (handler_context.clone(), taps.attach_tap(Worker::default())?);
-            threads.push(spawn_named("dns-quic", move || {
+            threads.push(gate.spawn("dns-quic", move || {
                 lower_thread_priority();
                 log_thread_error(quic::serve(sockets, tls_config, &handler_context, worker, limits, counts));
             }));

@@ -1,6 +1,7 @@
 //! Executes operator requests that arrive through the control socket, the admin listener or a signal.
 #![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tokio::sync::oneshot;
@@ -10,6 +11,7 @@ use crate::config::git_sync::GitSyncCommand;
 use crate::context::ServerContext;
 use crate::dynamic_update::UpdateService;
 use crate::fleet::FleetHandle;
+use crate::handover::tracker::HandoverTracker;
 use crate::traffic::overrides::{sanitize_line, validate_request};
 use steerdns_core::health::overrides::OverrideChange;
 use steerdns_io::admin::backend::AuditContext;
@@ -24,6 +26,7 @@ pub struct ServerHandle {
     pub(crate) context: ServerContext,
     pub(crate) fleet: FleetHandle,
     pub(crate) updates: UpdateService,
+    pub(crate) handover: Arc<HandoverTracker>,
 }
 
 /// How long a reload waits for the repository's newest commit, so that a network outage does not block the

@@ -20,6 +20,7 @@ pub(crate) struct ReadinessState {
     is_shutting_down: AtomicBool,
     /// What this server is waiting for, if it is a new fleet member that lacks the fleet's state.
     first_sync_cause: Mutex<Option<String>>,
+    is_warmup_ignored: AtomicBool,
 }
 
 impl ReadinessState {
@@ -55,6 +56,12 @@ impl ReadinessState {
         *lock_ignore_poison(&self.first_sync_cause) = cause;
     }
 
+    /// Lets `/readyz` succeed before the first health checks have finished, because in a handover the old
+    /// process answers until then.
+    pub(crate) fn ignore_warmup(&self) {
+        self.is_warmup_ignored.store(true, Ordering::Relaxed);
+    }
+
     /// Makes `/readyz` fail until the process exits.
     pub(crate) fn mark_shutting_down(&self) {
         self.is_shutting_down.store(true, Ordering::Relaxed);
@@ -76,7 +83,8 @@ impl ReadinessState {
             Some(cause.clone())
         } else {
             // This ends at most a second after startup, whatever the health checks report.
-            snapshot.is_warming_up.then(|| "waiting for the initial health checks".into())
+            (snapshot.is_warming_up && !self.is_warmup_ignored.load(Ordering::Relaxed))
+                .then(|| "waiting for the initial health checks".into())
         }
     }
 

@@ -84,6 +84,8 @@ fn every_route_matches_the_openapi_document_and_changes_require_a_token() {
         ("delete /records", "?name=none.live.example.com", "", 422),
         ("delete /challenges", "?name=*.play.live.example.com&text=proof", "", 200),
         ("post /reload", "", "", 200),
+        ("get /replace", "", "", 200),
+        ("post /replace", "", "", 403),
         ("post /rollback", "", "{}", 422),
         ("post /fleet/remove", "", r#"{"server": "ns2", "why": "stolen"}"#, 422),
         ("post /withdrawal", "", "{}", 422),

@@ -9,12 +9,12 @@ use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
 
 use super::TextBody;
-use crate::admin::authorization::OperatorAccess;
+use crate::admin::authorization::{OperatorAccess, ReadAccess};
 use crate::admin::backend::{AuditContext, SharedBackend};
 use crate::admin::error::AdminError;
 use crate::admin::problem::ApiError;
 use crate::admin::requests::{ChangeRequest, ClearOverrideRequest};
-use crate::admin::responses::ChangeResponse;
+use crate::admin::responses::{ChangeResponse, ReplaceStatus};
 
 /// Deserializes the parameters of one route. It may rewrite them into the form that the audit log records.
 type RequestParser = fn(&mut Value) -> Result<ChangeRequest, MalformedRequest>;
@@ -32,6 +32,7 @@ struct MalformedRequest {
 pub(super) fn routes() -> Router<SharedBackend> {
     Router::new()
         .route("/reload", post_change(parse_reload))
+        .route("/replace", post(post_replace).get(get_replace))
         .route("/overrides", post_change(parse_override).merge(delete_change(parse_clear_override)))
         .route("/challenges", post_change(parse_challenge).merge(delete_change(parse_remove_challenge)))
         .route("/rollback", post_change(parse_rollback))
@@ -78,6 +79,27 @@ async fn handle_change(
             Err(error.into())
         }
     }
+}
+
+/// Handles `POST /replace`: starts a handover to a new server process. Only local users may do that, because
+/// it runs a program.
+async fn post_replace(
+    operator: OperatorAccess,
+    backend: State<SharedBackend>,
+    JsonParams(params): JsonParams,
+) -> Result<Json<ChangeResponse>, ApiError> {
+    operator.require_control_socket()?;
+    handle_change(parse_replace, operator, backend, params).await
+}
+
+/// Handles `GET /replace`: returns the state of the current or latest handover to a new server process.
+async fn get_replace(_: ReadAccess, State(backend): State<SharedBackend>) -> Json<ReplaceStatus> {
+    Json(backend.replace_status())
+}
+
+/// Parses the body of `POST /replace` into a request to hand over to a new server process.
+fn parse_replace(params: &mut Value) -> Result<ChangeRequest, MalformedRequest> {
+    deserialize(params, "replace", Some("replace")).map(ChangeRequest::Replace)
 }
 
 /// Parses the body of `POST /reload` into a request to reload the configuration.

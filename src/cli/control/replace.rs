@@ -1,0 +1,103 @@
+//! `steerdns replace`: makes the running server hand over to a new process.
+#![allow(clippy::disallowed_methods)] // I/O layer: polls the server.
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use super::change_args::ChangeArgs;
+use super::drain::parse_timeout;
+use crate::cli::support::control_client::{connect_error, request_json};
+use crate::cli::{block_on, report_failure};
+use steerdns_io::admin::control::{CallError, call_server};
+use steerdns_io::admin::requests::ReplaceRequest;
+use steerdns_io::admin::responses::{ReplaceState, ReplaceStatus};
+use steerdns_io::clock::duration_to_millis;
+
+/// The exit status if the server cannot hand over, so that only a restart can replace it.
+const EXIT_UNSUPPORTED: u8 = 3;
+/// How often the server is asked for the outcome.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// How many polls in a row may fail. One does if its process stops at that moment.
+const MAX_FAILED_POLLS: usize = 20;
+
+/// Upgrade or restart the server without losing queries.
+///
+/// The running server starts the executable at its original path with the same arguments, and keeps answering
+/// until the new process is ready. If the new process fails, the old one keeps serving, and this command
+/// prints the reason and exits with status 1. The exit status is 3 if the server cannot hand over and must be
+/// restarted instead, for example in a container or with XDP.
+#[derive(Debug, clap::Args)]
+pub(crate) struct ReplaceArgs {
+    /// Reason to record in the audit log
+    #[arg(
+        long,
+        visible_alias = "reason",
+        value_name = "REASON",
+        default_value = "",
+        hide_default_value = true
+    )]
+    why: String,
+    /// Fail if the new process has not loaded the configuration after this time, such as 90s or 10m [default:
+    /// 5m]
+    #[arg(long, value_name = "DURATION", value_parser = parse_timeout)]
+    timeout: Option<Duration>,
+    #[command(flatten)]
+    change: ChangeArgs,
+}
+
+impl ReplaceArgs {
+    /// Asks the running server to hand over to a new process, waits until that has succeeded or failed, and
+    /// prints the outcome.
+    pub(crate) fn run(self) -> ExitCode {
+        let status = match self.request_handover() {
+            Ok(status) => status,
+            Err(message) => return report_failure(message),
+        };
+        match status.state {
+            ReplaceState::Succeeded => {
+                self.change.print_outcome(&serde_json::to_string(&status).unwrap_or_default())
+            }
+            ReplaceState::Unsupported => {
+                report_failure(status.outcome);
+                ExitCode::from(EXIT_UNSUPPORTED)
+            }
+            ReplaceState::Failed => report_failure(status.outcome),
+            ReplaceState::Idle | ReplaceState::Running => {
+                report_failure("the server was restarted during the handover; see the server log")
+            }
+        }
+    }
+
+    /// Starts a handover to a new server process, and polls whichever process is serving until the handover
+    /// has ended. Fails if no server responds, or if another handover is in progress.
+    fn request_handover(&self) -> Result<ReplaceStatus, String> {
+        // The path is read only once, because steerdns.toml may have errors or change during the handover.
+        let socket = self.change.server().socket_path()?;
+        if let Err(error) = block_on(call_server(&socket, "GET", "/replace", String::new()))? {
+            // Only a server that lacks the route rejects this request.
+            if let CallError::Io(error) = error {
+                return Err(connect_error(&socket, &error).into());
+            }
+            let outcome =
+                "the running version of steerdns does not support `replace`; restart the server instead";
+            return Ok(ReplaceStatus { state: ReplaceState::Unsupported, outcome: outcome.into(), pid: 0 });
+        }
+        let request = ReplaceRequest {
+            timeout_ms: self.timeout.map(duration_to_millis),
+            who: self.change.operator_name(),
+            why: self.why.clone(),
+        };
+        let body = serde_json::to_string(&request).unwrap_or_default();
+        let mut status: ReplaceStatus = block_on(request_json(&socket, "POST", "/replace", body))??;
+        let mut failed_polls = 0;
+        while status.state == ReplaceState::Running {
+            std::thread::sleep(POLL_INTERVAL);
+            match block_on(request_json::<ReplaceStatus>(&socket, "GET", "/replace", String::new()))? {
+                Ok(latest) => (status, failed_polls) = (latest, 0),
+                Err(_) if failed_polls < MAX_FAILED_POLLS => failed_polls += 1,
+                Err(message) => return Err(format!("the server stopped during the handover: {message}")),
+            }
+        }
+        Ok(status)
+    }
+}

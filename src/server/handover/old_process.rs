@@ -1,0 +1,254 @@
+//! The old process's side of a handover: starts the new process, and gives way to it or resumes.
+
+use std::env;
+use std::io;
+use std::os::fd::{AsFd, OwnedFd};
+use std::os::unix::net::UnixStream;
+use std::path::Path;
+use std::process::{Child, Command};
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::channel::{HandoverChannel, HandoverMessage, PREDECESSOR_VARIABLE, PredecessorInfo};
+use super::environment::{find_config_obstacle, find_supervisor_obstacle};
+use super::new_process::{configured_listeners, configured_user};
+use super::takeover::start_next_to_suspended;
+use super::tracker::{HandoverJob, HandoverTracker};
+use crate::config::initial_config::InitialConfig;
+use crate::lifecycle::Server;
+use crate::listeners::query_service::QueryService;
+use crate::publishing::requests::SHUTTING_DOWN;
+use crate::start::{ConfigLoadFn, StartError};
+use steerdns_config::text::duration::format_duration;
+use steerdns_core::authority::plan::input::VERSION;
+use steerdns_io::state::StateDirLock;
+use steerdns_net::socket_pool::SocketPool;
+
+/// The maximum time for the new process to read the state directory and start answering. It is short because
+/// the old process no longer runs health checks by then.
+const MAX_START_TIME: Duration = Duration::from_secs(30);
+/// The environment variables that systemd sets for one process only.
+const PER_PROCESS_VARIABLES: [&str; 5] =
+    ["LISTEN_FDS", "LISTEN_FDNAMES", "LISTEN_PID", "LISTEN_PIDFDID", "WATCHDOG_PID"];
+
+/// The new process of a handover, as the old one sees it. It is killed on drop unless it has taken over.
+#[derive(Debug)]
+pub struct SuccessorProcess {
+    child: Child,
+    channel: HandoverChannel,
+    job: HandoverJob,
+    has_taken_over: bool,
+}
+
+/// A server that has released its state directory, and only answers queries from its last snapshot.
+#[derive(Debug)]
+pub struct SuspendedServer {
+    queries: QueryService,
+    sockets: Arc<SocketPool>,
+    tracker: Arc<HandoverTracker>,
+    /// Keeps `steerdns restore` out of the state directory until the next server has locked it.
+    _state_lock: StateDirLock,
+}
+
+impl Server {
+    /// Makes the server accept `steerdns replace` wherever a handover can work. The caller must then run
+    /// [`Server::wait_for_successor`].
+    pub fn enable_handover(&self) {
+        let tracker = &self.handle.handover;
+        tracker.enable(find_supervisor_obstacle().or_else(|| find_config_obstacle(&tracker.startup_config)));
+    }
+
+    /// Starts the executable at `program` whenever an operator requests a handover, and returns the first new
+    /// process that has loaded the configuration. Reports the failures of any others to the operator.
+    pub async fn wait_for_successor(&self, program: &Path) -> SuccessorProcess {
+        let tracker = &self.handle.handover;
+        loop {
+            let job = tracker.next_job().await;
+            let reason = match SuccessorProcess::launch(program, job.clone(), tracker).await {
+                // The new process would not know about the signal to stop.
+                Ok(_) if self.handle.context.stats.readiness().is_shutting_down() => SHUTTING_DOWN.to_owned(),
+                Ok(successor) => return successor,
+                Err(reason) => reason,
+            };
+            tracker.finish(job.audit, Err(format_failure(&reason))).await;
+        }
+    }
+
+    /// Stops everything but answering queries, and blocks until this process no longer writes the state
+    /// directory. Commands and connections to the admin listener queue up from then on.
+    pub fn suspend(self) -> SuspendedServer {
+        let (sockets, tracker) = (Arc::clone(self.sockets()), Arc::clone(&self.handle.handover));
+        let (queries, state_lock) = self.release_state_dir();
+        SuspendedServer { queries, sockets, tracker, _state_lock: state_lock }
+    }
+}
+
+impl SuspendedServer {
+    /// Passes the sockets to the new process, `successor`, and waits until it is answering queries too. The
+    /// error says why it is not.
+    pub async fn start_successor(&self, successor: &mut SuccessorProcess) -> Result<(), String> {
+        let pass_error = |error: io::Error| format!("cannot pass the sockets to the new process: {error}");
+        let control_listener = self.tracker.clone_control_listener().map_err(pass_error)?;
+        let sockets = self.sockets.list_in_use().map_err(pass_error)?;
+        let send_sockets = move |channel: &HandoverChannel| {
+            channel.send(&HandoverMessage::Start { socket_count: sockets.len() })?;
+            channel.send_descriptor(control_listener.as_fd())?;
+            sockets.iter().try_for_each(|(_, socket)| channel.send_descriptor(socket.as_fd()))
+        };
+        let timeout = successor.job.timeout.min(MAX_START_TIME);
+        match successor.exchange(send_sockets, timeout, "start answering queries").await? {
+            HandoverMessage::Ready => Ok(()),
+            other => Err(format!("the new process sent an unexpected message: {other:?}")),
+        }
+    }
+
+    /// Leaves all queries to the new process, `successor`, and finishes the responses in progress. This
+    /// process must then exit.
+    pub fn retire(self, mut successor: SuccessorProcess) {
+        successor.has_taken_over = true;
+        let _ = successor.channel.send(&HandoverMessage::Commit);
+        tracing::info!(target: "steerdns::server::handover", "handed over to process {}", successor.pid());
+        self.stop();
+    }
+
+    /// Makes this process fully operational again, with the configuration `initial`, after the new process
+    /// for the handover `job` has failed for `reason` and has been killed. `loader` loads the configuration
+    /// for each reload.
+    pub fn resume(
+        self,
+        initial: InitialConfig,
+        loader: &ConfigLoadFn,
+        job: HandoverJob,
+        reason: &str,
+    ) -> Result<Server, StartError> {
+        let started = match self.tracker.clone_control_listener() {
+            Ok(control_listener) => start_next_to_suspended(initial, loader, &self.sockets, control_listener),
+            Err(error) => Err(StartError(format!("cannot reopen the control socket: {error}"))),
+        };
+        self.stop();
+        let server = started?;
+        server.block_on(server.handle.handover.finish(job.audit, Err(format_failure(reason))));
+        Ok(server)
+    }
+
+    /// Stops answering queries, after finishing the responses in progress.
+    pub fn stop(mut self) {
+        self.queries.stop_answering();
+        self.queries.shut_down();
+    }
+}
+
+impl SuccessorProcess {
+    /// Returns the ID of the new process.
+    pub fn pid(&self) -> u32 {
+        self.child.id()
+    }
+
+    /// Kills the new process and waits until it is gone. Returns the handover request that it was started
+    /// for.
+    pub fn kill(self) -> HandoverJob {
+        self.job.clone()
+    }
+
+    /// Starts the executable at `program` with this process's arguments, for the handover request `job`, and
+    /// waits until it has loaded the configuration. The error says why it has not.
+    async fn launch(
+        program: &Path,
+        job: HandoverJob,
+        tracker: &HandoverTracker,
+    ) -> Result<SuccessorProcess, String> {
+        let config = &tracker.startup_config;
+        let prepare = HandoverMessage::Prepare(Box::new(PredecessorInfo {
+            pid: std::process::id(),
+            version: VERSION.into(),
+            state_dir: config.state.clone(),
+            user: configured_user(config),
+            addresses: configured_listeners(config).into_iter().map(|(address, _)| address).collect(),
+            who: job.audit.actor.name.clone(),
+            from: job.audit.actor.origin.clone(),
+            params: job.audit.params.clone(),
+        }));
+        let (child, channel) = spawn_with_channel(program)
+            .map_err(|error| format!("cannot run `{}`: {error}", program.display()))?;
+        tracing::info!(
+            target: "steerdns::server::handover",
+            "started `{}` as process {} to replace this process",
+            program.display(),
+            child.id()
+        );
+        let timeout = job.timeout;
+        let mut successor = SuccessorProcess { child, channel, job, has_taken_over: false };
+        let send_prepare = move |channel: &HandoverChannel| channel.send(&prepare);
+        match successor.exchange(send_prepare, timeout, "load the configuration").await? {
+            HandoverMessage::Loaded => Ok(successor),
+            other => Err(format!("the new process sent an unexpected message: {other:?}")),
+        }
+    }
+
+    /// Sends a request to the new process with `send`, and returns its reply. Fails with a message if the
+    /// process reports a failure, exits, or takes longer than `timeout`. `task` describes the request for
+    /// that message.
+    async fn exchange(
+        &mut self,
+        send: impl FnOnce(&HandoverChannel) -> io::Result<()> + Send + 'static,
+        timeout: Duration,
+        task: &str,
+    ) -> Result<HandoverMessage, String> {
+        let channel = self.channel.clone();
+        let reply = tokio::task::spawn_blocking(move || {
+            // A process that has exited may have left its reason in the channel.
+            if send(&channel).is_err() {
+                channel.close();
+            }
+            channel.receive()
+        });
+        let Ok(reply) = tokio::time::timeout(timeout, reply).await else {
+            return Err(format!("the new process did not {task} within {}", format_duration(timeout)));
+        };
+        match reply.map_err(io::Error::other).and_then(|reply| reply) {
+            Ok(HandoverMessage::Failed { reason }) => {
+                Err(format!("the new process failed to start:\n{}", reason.trim_end()))
+            }
+            Ok(message) => Ok(message),
+            Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+                Err(format!("the new process sent an invalid message: {error}"))
+            }
+            Err(_) => {
+                // The signal does not change the status of a process that is already exiting.
+                let _ = self.child.kill();
+                let status =
+                    self.child.wait().map_or_else(|error| error.to_string(), |status| status.to_string());
+                Err(format!("the new process exited ({status}) before it could {task}; see the server log"))
+            }
+        }
+    }
+}
+
+impl Drop for SuccessorProcess {
+    /// Kills the new process of a handover unless it has taken over, and closes the connection to it.
+    fn drop(&mut self) {
+        if !self.has_taken_over {
+            let _ = self.child.kill();
+            let _ = self.child.wait();
+        }
+        self.channel.close();
+    }
+}
+
+/// Starts the executable at `program` with this process's arguments, as the new process of a handover.
+/// Returns the process and the connection to it.
+fn spawn_with_channel(program: &Path) -> io::Result<(Child, HandoverChannel)> {
+    let (ours, theirs) = UnixStream::pair()?;
+    let mut command = Command::new(program);
+    command.args(env::args_os().skip(1)).stdin(OwnedFd::from(theirs));
+    command.env(PREDECESSOR_VARIABLE, std::process::id().to_string());
+    for name in PER_PROCESS_VARIABLES {
+        command.env_remove(name);
+    }
+    Ok((command.spawn()?, HandoverChannel::new(ours)))
+}
+
+/// Returns the message for the operator about a handover that failed for `reason`.
+fn format_failure(reason: &str) -> String {
+    format!("handover failed, and the old process is still serving: {reason}")
+}

@@ -1,0 +1,288 @@
+//! Tests `steerdns replace`, the handover from a running server to a new process.
+
+use std::fs::{self, Permissions};
+use std::os::unix::fs::{PermissionsExt, symlink};
+use std::os::unix::net::UnixDatagram;
+use std::process::{Command, Stdio};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc;
+use std::thread;
+use std::time::SystemTime;
+
+use serde_json::Value;
+
+use crate::support::dns_client::TestQuery;
+use crate::support::fixture::{
+    SERVER_TOML, SINGAPORE, ServerFixture, ZONE_TEXT, fetch_verdicts, resolve_play, wait_for_verdict,
+};
+use crate::support::packet_server::RawResponse;
+use crate::support::ports::free_port;
+use crate::support::report_skipped;
+use crate::support::server_process::{
+    POLL_INTERVAL, ServerProcess, TEST_TIMEOUT, connect_udp, udp_exchange, wait_until,
+};
+use crate::support::updates::{K8S_ZONE, encode_update, keys_toml, qualify_name, sign_message};
+
+const BINARY: &str = env!("CARGO_BIN_EXE_steerdns");
+const ZONE_PATH: &str = "zones/live.example.com.zone";
+/// The exit status of `steerdns replace` if only a restart can replace the server.
+const EXIT_UNSUPPORTED: i32 = 3;
+
+/// A process that has taken over, killed on drop.
+struct TakenOverProcess(u64);
+
+impl Drop for TakenOverProcess {
+    /// Kills the server process, which is not a child of the test.
+    fn drop(&mut self) {
+        let _ = Command::new("kill").args(["-KILL", &self.0.to_string()]).stderr(Stdio::null()).status();
+    }
+}
+
+/// Sets a flag on drop, so that a failed assertion also ends the threads that watch the flag.
+struct SetOnDrop<'f>(&'f AtomicBool);
+
+impl Drop for SetOnDrop<'_> {
+    /// Sets the flag.
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
+
+/// Returns a configuration with fixed ports, a dynamic zone, and these programs to install as the new
+/// release: `real`, `exits`, `hangs`, `crashes` (after the old process has released its state), and `waits`
+/// (which creates the file `started`, and runs the real program once the file `go` exists).
+fn create_fixture() -> ServerFixture {
+    let fixture = ServerFixture::new();
+    let fix_port = |text: String| text.replacen("127.0.0.1:0", &free_port().to_string(), 1);
+    fixture.write_file("steerdns.toml", &(fix_port(fix_port(SERVER_TOML.into())) + &keys_toml(&["sin"])));
+    let check = format!("[check.ingress]\nkind = \"tcp\"\nport = {}\n", fixture.backends[0].address.port());
+    fixture.write_file("zones/clusters.toml", &fixture.clusters_toml(&["sin-1", "sin-2"], &check));
+    fixture.write_file("zones/k8s.example.com.zone", K8S_ZONE);
+    fixture.write_file(
+        "zones/k8s.example.com.toml",
+        "[dynamic]\nnetworks = [\"127.0.0.0/8\"]\nfrom = { sin = \"sin\" }\n[dynamic.service]\ncheck = \"ingress\"\n",
+    );
+    let waits = format!(
+        "cd \"${{0%/*}}\"; : >started; while [ ! -e go ] && [ -e started ]; do sleep 0.05; done; exec '{BINARY}' \"$@\""
+    );
+    let crashes = r#"printf '\000\000\000\021{"step":"loaded"}' >&0; exit 9"#;
+    for (name, script) in
+        [("exits", "exit 7"), ("hangs", "exec sleep 600"), ("crashes", crashes), ("waits", waits.as_str())]
+    {
+        fixture.write_file(name, &format!("#!/bin/sh\n{script}\n"));
+        fs::set_permissions(fixture.path(name), Permissions::from_mode(0o755)).unwrap();
+    }
+    symlink(BINARY, fixture.path("real")).unwrap();
+    fixture
+}
+
+/// Makes the path by which the server is started point to `program`, a file in the fixture's directory.
+fn install_program(fixture: &ServerFixture, program: &str) {
+    let _ = fs::remove_file(fixture.path("steerdns"));
+    symlink(fixture.path(program), fixture.path("steerdns")).unwrap();
+}
+
+/// Starts the server through the path that [`install_program`] changes, with these environment variables, and
+/// waits until its nodes are up. As under systemd, the watchdog is assigned to this one process.
+fn start_server(fixture: &ServerFixture, variables: &[(&str, &str)]) -> ServerProcess {
+    install_program(fixture, "real");
+    let path = fixture.path("steerdns");
+    let wrapper = ["sh", "-c", r#"export WATCHDOG_PID=$$; shift; exec "$0" "$@""#, path.to_str().unwrap()];
+    let server = ServerProcess::start_with_wrapper(&wrapper, &fixture.config_path(), variables);
+    wait_until("all nodes are up", || fetch_verdicts(&server).iter().all(|(_, verdict, _)| verdict == "up"));
+    server
+}
+
+/// Runs `steerdns replace`, which must succeed, and returns the new process.
+fn replace(server: &ServerProcess) -> TakenOverProcess {
+    let output = server.cli_stdout(&["replace", "--reason", "new release", "--format", "json"]);
+    TakenOverProcess(serde_json::from_str::<Value>(&output).unwrap()["pid"].as_u64().unwrap())
+}
+
+/// Runs `steerdns replace` with `options`, checks that it exits with `status`, and returns its error message.
+fn fail_to_replace(server: &ServerProcess, options: &[&str], status: i32) -> String {
+    let output = server.run_cli(&[&["replace"][..], options].concat());
+    let message = String::from_utf8(output.stderr).unwrap();
+    assert_eq!(output.status.code(), Some(status), "{message}");
+    message
+}
+
+/// Returns whether each handover in the audit log succeeded, oldest first.
+fn audited_results(server: &ServerProcess) -> Vec<bool> {
+    let entries: Vec<Value> = serde_json::from_str(&server.admin_get("/audit?last=1000")).unwrap();
+    entries.iter().filter(|entry| entry["what"] == "replace").map(|entry| entry["done"] == true).collect()
+}
+
+/// Adds the name `label` to the dynamic zone with an UPDATE, and returns whether the server confirmed that.
+fn add_name(server: &ServerProcess, label: &str) -> bool {
+    let update = encode_update(&[format!("add {label} 60 A 127.0.0.1")]);
+    let packet = sign_message("sin", &update, SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs());
+    RawResponse::parse(&udp_exchange(&connect_udp(server.addresses[0]), &packet).unwrap()).message.rcode == 0
+}
+
+/// Returns whether the server has records of type `qtype` for `name`.
+fn has_records(server: &ServerProcess, name: &str, qtype: &str) -> bool {
+    !server.query(&TestQuery::new(name, qtype)).answers().is_empty()
+}
+
+/// Runs `action` while one thread sends queries and another sends UPDATEs. Checks that every query is
+/// answered, and that every confirmed UPDATE is served afterward.
+fn run_under_load<T>(server: &ServerProcess, action: impl FnOnce() -> T) -> T {
+    let is_done = AtomicBool::new(false);
+    let is_running = || {
+        thread::sleep(POLL_INTERVAL);
+        !is_done.load(Ordering::Relaxed)
+    };
+    thread::scope(|scope| {
+        scope.spawn(|| {
+            while is_running() {
+                assert_ne!(resolve_play(server, SINGAPORE), [""; 0]);
+            }
+        });
+        let updates = scope.spawn(|| {
+            let labels = (0..500).take_while(|_| is_running()).map(|number| format!("app{number}"));
+            labels.filter(|label| add_name(server, label)).collect::<Vec<String>>()
+        });
+        let stop = SetOnDrop(&is_done);
+        let result = action();
+        drop(stop);
+        for label in updates.join().unwrap() {
+            assert!(has_records(server, &qualify_name(&label), "A"), "the update of {label} was lost");
+        }
+        result
+    })
+}
+
+#[test]
+fn handover_loses_no_query_and_no_confirmed_change() {
+    let mut fixture = create_fixture();
+    let mut server = start_server(&fixture, &[]);
+    fixture.backends[2].close();
+    wait_for_verdict(&server, "fra-1", "down");
+    install_program(&fixture, "waits");
+    let new_process = run_under_load(&server, || {
+        thread::scope(|scope| {
+            let handover = scope.spawn(|| replace(&server));
+            wait_until("the new process has started", || fixture.path("started").exists());
+            let is_drained = server.run_cli(&["drain", "sin/sin-1", "--reason", "disk"]).status.success();
+            let is_added = add_name(&server, "during");
+            let second_attempt = server.run_cli(&["replace"]);
+            fixture.write_file(ZONE_PATH, &format!("{ZONE_TEXT}new TXT \"x\"\n"));
+            fixture.write_file("go", "");
+            let new_process = handover.join().unwrap();
+            assert!(is_drained && is_added);
+            assert_eq!(second_attempt.status.code(), Some(1));
+            new_process
+        })
+    });
+    assert_ne!(new_process.0, u64::from(server.pid()));
+    assert_eq!(server.wait_for_exit().code(), Some(0));
+    assert_eq!(resolve_play(&server, SINGAPORE), ["192.0.2.12"]);
+    assert!(has_records(&server, &qualify_name("during"), "A"));
+    assert!(has_records(&server, "new.live.example.com.", "TXT"));
+    assert!(fetch_verdicts(&server).iter().any(|(node, verdict, _)| node == "fra-1" && verdict == "down"));
+    assert_eq!(audited_results(&server), [false, true]);
+    assert!(server.admin_get("/audit?last=1000").contains("new release"));
+
+    let third_process = replace(&server);
+    assert_ne!(third_process.0, new_process.0);
+    std::mem::forget(new_process); // It exits on its own, so its ID may be reused.
+    assert_eq!(resolve_play(&server, SINGAPORE), ["192.0.2.12"]);
+}
+
+#[test]
+fn old_process_keeps_serving_if_the_new_one_cannot_start() {
+    let fixture = create_fixture();
+    let server = start_server(&fixture, &[]);
+    for (program, timeout, reason) in [
+        ("missing", "2m", "cannot run"),
+        ("exits", "2m", "exit status: 7"),
+        ("hangs", "200ms", "within 200ms"),
+    ] {
+        install_program(&fixture, program);
+        let message = fail_to_replace(&server, &["--timeout", timeout], 1);
+        assert!(message.contains(reason), "{program}: {message}");
+    }
+    install_program(&fixture, "real");
+    fixture.write_file(ZONE_PATH, &format!("{ZONE_TEXT}bad A nonsense\n"));
+    assert!(fail_to_replace(&server, &[], 1).contains("nonsense"));
+    fixture.write_file(ZONE_PATH, ZONE_TEXT);
+
+    let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let (old_address, taken_address) = (server.admin.unwrap().to_string(), taken.local_addr().unwrap());
+    let config = fs::read_to_string(fixture.config_path()).unwrap();
+    fixture.write_file("steerdns.toml", &config.replace(&old_address, &taken_address.to_string()));
+    assert!(fail_to_replace(&server, &[], 1).contains("address already in use"));
+
+    assert_eq!(audited_results(&server), [false; 5]);
+    assert!(add_name(&server, "afterward"));
+    assert_eq!(server.stop().code(), Some(0));
+}
+
+#[test]
+fn old_process_resumes_if_the_new_one_crashes_after_getting_the_state_directory() {
+    let mut fixture = create_fixture();
+    let server = start_server(&fixture, &[]);
+    install_program(&fixture, "crashes");
+    let message = run_under_load(&server, || fail_to_replace(&server, &[], 1));
+    assert!(message.contains("before it could start answering queries"), "{message}");
+
+    assert!(add_name(&server, "afterward"));
+    fixture.backends[1].close();
+    wait_for_verdict(&server, "sin-2", "down");
+    assert_eq!(resolve_play(&server, SINGAPORE), ["192.0.2.11"]);
+    install_program(&fixture, "real");
+    let _new_process = replace(&server);
+    assert!(has_records(&server, &qualify_name("afterward"), "A"));
+    assert_eq!(audited_results(&server), [false, true]);
+}
+
+#[test]
+fn systemd_learns_the_new_main_process_which_then_pings_the_watchdog() {
+    let fixture = create_fixture();
+    let path = fixture.path("notify");
+    let socket = UnixDatagram::bind(&path).unwrap();
+    socket.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
+    let (line_tx, lines) = mpsc::channel();
+    thread::spawn(move || {
+        let mut buf = [0; 4096];
+        while let Ok(len) = socket.recv(&mut buf) {
+            for line in String::from_utf8_lossy(&buf[..len]).lines() {
+                let _ = line_tx.send(line.to_owned());
+            }
+        }
+    });
+    let variables = [("NOTIFY_SOCKET", path.to_str().unwrap()), ("WATCHDOG_USEC", "200000")];
+    let mut server = start_server(&fixture, &variables);
+    let new_process = replace(&server);
+    assert_eq!(server.wait_for_exit().code(), Some(0));
+    let main_pid = format!("MAINPID={}", new_process.0);
+    for expected in ["READY=1", main_pid.as_str(), "FDSTORE=1", "READY=1", "WATCHDOG=1", "WATCHDOG=1"] {
+        loop {
+            let line = lines.recv_timeout(TEST_TIMEOUT).expect(expected);
+            assert!(line != "STOPPING=1" && line != "FDSTOREREMOVE=1", "{line}");
+            if line == expected {
+                break;
+            }
+        }
+    }
+}
+
+#[test]
+fn handover_is_rejected_where_the_exit_of_the_old_process_would_end_the_service() {
+    let fixture = create_fixture();
+    let simple_unit = ["sh", "-c", r#"unset NOTIFY_SOCKET; export SYSTEMD_EXEC_PID=$$; exec "$0" "$@""#];
+    let server = ServerProcess::start_with_wrapper(&simple_unit, &fixture.config_path(), &[]);
+    assert!(fail_to_replace(&server, &[], EXIT_UNSUPPORTED).contains("Type=notify"));
+    assert_eq!(audited_results(&server), [false]);
+
+    let container = ["unshare", "--map-root-user", "--pid", "--kill-child"];
+    let trial = Command::new(container[0]).args(&container[1..]).arg("true").output();
+    if !trial.is_ok_and(|output| output.status.success()) {
+        report_skipped("running the server as PID 1 requires namespaces");
+        return;
+    }
+    let fixture = create_fixture();
+    let server = ServerProcess::start_with_wrapper(&container, &fixture.config_path(), &[]);
+    assert!(fail_to_replace(&server, &[], EXIT_UNSUPPORTED).contains("PID 1"));
+}
