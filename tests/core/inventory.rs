@@ -402,6 +402,8 @@ fn invalid_inventory_settings_are_rejected() {
         ("url = \"http://inventory.test/\", token_file = \"token\"", "cannot send a token without TLS"),
         ("dns = \"edge.test:80\"", "must be a DNS name"),
         ("file = \"a.json\", type = \"srv\"", "`type` applies only to an inventory that sets `dns`"),
+        ("file = \"a.json\", resolvers = [\"127.0.0.1:8600\"]", "`resolvers` applies only to an inventory"),
+        ("dns = \"edge.test\", resolvers = [\"127.0.0.1\"]", "must be an IP address and port"),
     ] {
         let errors = load_errors(&config_files(&format!("{source}, {bounds}")));
         assert!(errors.contains(expected) && !errors.contains("hunter2"), "{source}: {errors}");

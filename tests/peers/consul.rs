@@ -64,9 +64,9 @@ impl ConsulAgent {
         }
     }
 
-    /// Returns the part of steerdns.toml that sends DNS queries to this agent.
-    fn resolver_toml(&self) -> String {
-        format!("[health]\nresolvers = [\"{}\"]\n", self.dns)
+    /// Returns the keys of an `inventory` table that looks up `name` at this agent.
+    fn inventory_keys(&self, name: &str) -> String {
+        format!("dns = \"{name}\", resolvers = [\"{}\"]", self.dns)
     }
 }
 
@@ -89,13 +89,13 @@ impl RehearsedInventory for ConsulAgent {
 #[test]
 fn event_rehearsal_with_consul() {
     let Some(consul) = ConsulAgent::start() else { return };
-    rehearse_event(&consul, "dns = \"edge.service.consul\"", &consul.resolver_toml());
+    rehearse_event(&consul, &consul.inventory_keys("edge.service.consul"));
 }
 
 #[test]
 fn srv_records_give_nodes_their_consul_names_and_ports() {
     let Some(consul) = ConsulAgent::start() else { return };
-    let (fixture, nodes) = (alerting_fixture(&consul.resolver_toml()), MockNodes::reserve());
+    let (fixture, nodes) = (alerting_fixture(""), MockNodes::reserve());
     let addresses = node_addresses(1..=3);
     nodes.boot(&addresses);
     for (number, address) in (1..).zip(&addresses) {
@@ -104,8 +104,8 @@ fn srv_records_give_nodes_their_consul_names_and_ports() {
         assert!(consul.try_put("/v1/catalog/register", &node));
     }
     // Nothing listens on the health check's own port.
-    let source = "dns = \"_edge._tcp.service.consul\", probe_port = \"list\"";
-    write_inventory_clusters(&fixture, source, free_port().port());
+    let source = format!("{}, probe_port = \"list\"", consul.inventory_keys("_edge._tcp.service.consul"));
+    write_inventory_clusters(&fixture, &source, free_port().port());
     let server = fixture.start_warm_server();
     wait_for_members(&server, [3, 0, 0]);
     wait_for_nodes_up(&server, 3);

@@ -220,9 +220,9 @@ impl Drop for StopOnDrop<'_> {
 /// Asserts that no booting or removed node is returned, that the other cluster's clients stay where they are,
 /// and that no reload happens and no critical alert fires.
 ///
-/// `source` is the cluster's `url` or `dns` key with its value, and `server_toml` is added to steerdns.toml.
-pub fn rehearse_event(inventory: &impl RehearsedInventory, source: &str, server_toml: &str) {
-    let (fixture, nodes) = (alerting_fixture(server_toml), MockNodes::reserve());
+/// `source` has the keys of the cluster's `inventory` table that say where its nodes are listed.
+pub fn rehearse_event(inventory: &impl RehearsedInventory, source: &str) {
+    let (fixture, nodes) = (alerting_fixture(""), MockNodes::reserve());
     write_inventory_clusters(&fixture, source, nodes.port);
     let (regular, extra) = (node_addresses(1..=10), node_addresses(11..=100));
     nodes.boot(&regular);

@@ -8,6 +8,7 @@ use crate::diagnostic::{Diagnostic, SourceSpan};
 use crate::document::{ConfigValue, SpannedValue, TableReader};
 use crate::server::alerts::{is_loopback_host, split_host_port};
 use crate::text::networks::parse_prefix;
+use crate::text::values::take_resolvers;
 use crate::text::wording::format_count;
 use steerdns_core::dns::wire::name::Name;
 use steerdns_core::topology::cluster::{FAMILY_ADDRESSES_MAX, IpFamily};
@@ -15,8 +16,8 @@ use steerdns_core::topology::discovery::{DiscoveryEndpoint, DiscoverySource, Nod
 use steerdns_core::topology::geo::location::Prefix;
 
 /// The keys that apply to only one source of nodes, each with the key that selects that source.
-const SOURCE_SPECIFIC_KEYS: [(&str, &str); 4] =
-    [("headers", "url"), ("token_file", "url"), ("roots", "url"), ("type", "dns")];
+const SOURCE_SPECIFIC_KEYS: [(&str, &str); 5] =
+    [("headers", "url"), ("token_file", "url"), ("roots", "url"), ("type", "dns"), ("resolvers", "dns")];
 
 /// A parsed `inventory` table, without the contents of the files that it refers to.
 #[derive(Clone, Debug)]
@@ -46,6 +47,7 @@ pub(super) fn parse_discovery(
     let token_file = table.take("token_file").and_then(|value| value.parse_path(diagnostics));
     let roots = table.take("roots").and_then(|value| value.parse_path(diagnostics));
     let source = take_source(&mut table, token_file.as_ref(), diagnostics);
+    let resolvers = take_resolvers(&mut table, diagnostics);
     let networks = table.take_required("networks", diagnostics).map(|list| list.parse_list(diagnostics));
     let networks: Vec<Prefix> =
         networks.iter().flatten().filter_map(|network| parse_prefix(network, diagnostics)).collect();
@@ -59,7 +61,8 @@ pub(super) fn parse_discovery(
         return None;
     }
     let (source, nodes_max) = (source?, nodes_max?);
-    let settings = NodeDiscovery { source, networks, nodes_max, interval, drain_time, probes_listed_port };
+    let settings =
+        NodeDiscovery { source, resolvers, networks, nodes_max, interval, drain_time, probes_listed_port };
     Some(RawDiscovery { settings, max_span: max?.span, token_file, roots })
 }
 

@@ -63,6 +63,13 @@ pub(super) static INVENTORY: TableSchema = TableSchema::new(&[
         "Records to look up for `dns`: A and AAAA, or SRV. The default is `srv` if the name starts with an \
          underscore, and `address` otherwise.",
     ),
+    optional_key(
+        "resolvers",
+        NonEmptyList(&Text("address:port", "127.0.0.1:8600")),
+        "",
+        "DNS resolvers used only to look up `dns`, such as a Consul agent. Defaults to the `resolvers` in \
+         `[health]`, or to the system resolvers if none are configured.",
+    ),
     optional_key("headers", Map("X-Tenant", &Secret("text", "live")), "{}", "Request headers for `url`."),
     optional_key(
         "token_file",

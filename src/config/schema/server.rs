@@ -608,7 +608,7 @@ static HEALTH: TableSchema = TableSchema::new(&[
         NonEmptyList(&Text("address:port", "127.0.0.1:53")),
         "",
         "DNS resolvers used to look up the hostname in a cluster's `target` setting, and the `dns` name of \
-         its `inventory`. Defaults to the system resolvers.",
+         an `inventory` that sets no `resolvers`. Defaults to the system resolvers.",
     ),
 ]);
 

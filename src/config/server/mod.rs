@@ -37,7 +37,7 @@ use crate::document::{
 };
 use crate::schema;
 use crate::text::networks::take_prefix_list;
-use crate::text::values::{parse_listen_address, parse_peer_address};
+use crate::text::values::{parse_listen_address, parse_peer_address, take_resolvers};
 use steerdns_core::health::isolation_detector::{IsolationConfig, MAX_CANARIES};
 use steerdns_core::topology::geo::embedded::BuiltinTable;
 use steerdns_core::topology::geo::location::Prefix;
@@ -487,10 +487,7 @@ fn parse_health(
              \"1.1.1.1:53\"]`";
         diagnostics.push(Diagnostic::warning(value.key_span, message).with_hint(hint));
     }
-    let resolvers = table.take("resolvers").map(|value| value.parse_list(diagnostics)).unwrap_or_default();
-    let hint = "for example, `\"127.0.0.1:53\"` or `\"[::1]:53\"`";
-    let resolvers =
-        resolvers.iter().filter_map(|element| parse_peer_address(element, hint, diagnostics)).collect();
+    let resolvers = take_resolvers(&mut table, diagnostics);
     table.finish(diagnostics);
     (
         IsolationConfig {

@@ -49,6 +49,17 @@ pub(crate) fn parse_peer_address(
     socket
 }
 
+/// Consumes the `resolvers` key of `table`, and returns the addresses of those DNS resolvers. Returns an empty
+/// list if the key is not set.
+pub(crate) fn take_resolvers(
+    table: &mut TableReader<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Vec<SocketAddr> {
+    let resolvers = table.take("resolvers").map(|value| value.parse_list(diagnostics)).unwrap_or_default();
+    let hint = "for example, `\"127.0.0.1:53\"` or `\"[::1]:53\"`";
+    resolvers.iter().filter_map(|element| parse_peer_address(element, hint, diagnostics)).collect()
+}
+
 /// Parses `text` as a domain name relative to the zone `origin`. Reports an error at `span` and returns
 /// `None` if the name is invalid or outside the zone; the latter error gets `hint` as its suggested fix.
 pub(crate) fn parse_name_in_zone(

@@ -2,7 +2,7 @@
 //! are acceptable.
 
 use std::fmt;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,6 +15,8 @@ use crate::topology::geo::location::Prefix;
 pub struct NodeDiscovery {
     /// Where the list of nodes comes from.
     pub source: DiscoverySource,
+    /// The resolvers for a DNS source. If this is empty, the server's default resolvers apply.
+    pub resolvers: Vec<SocketAddr>,
     /// The networks that listed addresses must be in. Never empty.
     pub networks: Vec<Prefix>,
     /// The maximum number of nodes in a list.

@@ -24,14 +24,17 @@ const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_LIST_BYTES: usize = 1 << 20;
 
 /// Fetches the addresses that a cluster's external inventory currently lists, without checking them against
-/// its bounds. DNS queries go to `resolvers`, or to the system's resolvers if there are none.
+/// its bounds. DNS queries go to the inventory's own resolvers, or else to `default_resolvers`, or else to
+/// the system's resolvers.
 ///
 /// # Errors
 /// Returns a message without secrets if the list is unreachable, oversized or invalid.
 pub async fn fetch_inventory(
     discovery: &NodeDiscovery,
-    resolvers: &[SocketAddr],
+    default_resolvers: &[SocketAddr],
 ) -> Result<Vec<InventoryEntry>, String> {
+    let resolvers =
+        if discovery.resolvers.is_empty() { default_resolvers } else { discovery.resolvers.as_slice() };
     let fetch = async {
         match &discovery.source {
             DiscoverySource::Url(endpoint) => {

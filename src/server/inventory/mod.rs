@@ -36,7 +36,7 @@ const RECONCILE_INTERVAL: Duration = Duration::from_millis(250);
 #[derive(Clone, PartialEq)]
 struct RefreshSettings {
     discovery: Arc<NodeDiscovery>,
-    resolvers: Arc<[SocketAddr]>,
+    default_resolvers: Arc<[SocketAddr]>,
 }
 
 impl RefreshSettings {
@@ -44,7 +44,7 @@ impl RefreshSettings {
     /// `plan`, or `None` if the cluster has no external inventory.
     fn from_cluster(plan: &Plan, cluster: &Cluster) -> Option<RefreshSettings> {
         let discovery = Arc::clone(cluster.discovery.as_ref()?);
-        Some(RefreshSettings { discovery, resolvers: Arc::clone(&plan.settings.resolvers) })
+        Some(RefreshSettings { discovery, default_resolvers: Arc::clone(&plan.settings.resolvers) })
     }
 }
 
@@ -149,7 +149,7 @@ async fn refresh_once(
     key: &Arc<str>,
     settings: &RefreshSettings,
 ) -> Option<InventoryFetchOutcome> {
-    let fetched = fetch_inventory(&settings.discovery, &settings.resolvers).await;
+    let fetched = fetch_inventory(&settings.discovery, &settings.default_resolvers).await;
     let validated = {
         let snapshot = context.snapshot_cell.load();
         let plan = &snapshot.plan;

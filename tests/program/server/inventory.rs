@@ -35,6 +35,7 @@ impl RehearsedInventory for ListServer {
 fn discovery(source: DiscoverySource) -> NodeDiscovery {
     NodeDiscovery {
         source,
+        resolvers: Vec::new(),
         networks: Vec::new(),
         nodes_max: 100,
         interval: Duration::from_secs(15),
@@ -92,7 +93,7 @@ fn run_command(fixture: &ServerFixture, args: &[&str]) -> String {
 #[test]
 fn event_rehearsal_with_an_http_inventory() {
     let endpoint = ListServer::start();
-    rehearse_event(&endpoint, &format!("url = \"http://{}/sin\"", endpoint.address), "");
+    rehearse_event(&endpoint, &format!("url = \"http://{}/sin\"", endpoint.address));
 }
 
 #[test]
@@ -192,6 +193,28 @@ fn dns_inventory_reads_addresses_and_srv_records() {
         let error = fetch(DiscoverySource::DnsAddresses(name("many")), &[start_failing_resolver(rcode)]);
         assert!(error.as_ref().is_err_and(|error| error.contains(expected)), "{error:?}");
     }
+}
+
+#[test]
+fn own_resolvers_of_an_inventory_replace_the_default_resolvers() {
+    let directory = ServerFixture::new();
+    directory.write_file("zones/live.example.com.zone", &format!("{ZONE_TEXT}pool A 127.0.1.1\n"));
+    let resolver = directory.start_server();
+    let fixture = alerting_fixture(&format!("[health]\nresolvers = [\"{}\"]\n", start_failing_resolver(5)));
+    let nodes = MockNodes::reserve();
+    let source = "dns = \"pool.live.example.com\"";
+    write_inventory_clusters(&fixture, source, nodes.port);
+    let server = fixture.start_warm_server();
+    wait_until("the default resolver refuses the query", || {
+        fetch_status(&server)["inventories"][0]["error"]
+            .as_str()
+            .is_some_and(|error| error.contains("REFUSED"))
+    });
+
+    let source = format!("{source}, resolvers = [\"{}\"]", resolver.addresses[0]);
+    write_inventory_clusters(&fixture, &source, nodes.port);
+    server.cli_stdout(&["reload"]);
+    wait_for_members(&server, [1, 0, 0]);
 }
 
 #[test]

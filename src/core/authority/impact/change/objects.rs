@@ -203,6 +203,7 @@ fn describe_clusters(inventory: &Inventory) -> BTreeMap<String, Vec<String>> {
                 }
                 source => format!("inventory {source}"),
             });
+            details.extend(discovery.resolvers.iter().map(|address| format!("inventory resolver {address}")));
             details.extend(discovery.networks.iter().map(|network| format!("inventory network {network}")));
             details.push(format!("inventory max {}", discovery.nodes_max));
         }
