@@ -85,8 +85,11 @@ impl SimulatedServer {
     fn publish_vote(&mut self, status: VoteStatus) {
         self.own_status = status;
         self.stamp += 1;
-        let votes =
-            ClusterVotes { targets_fingerprint: 1, votes: vec![TargetVote { status, drain_flag: false }] };
+        let votes = ClusterVotes {
+            targets_fingerprint: 1,
+            votes: vec![TargetVote { status, drain_flag: false }],
+            target_hashes: Vec::new(),
+        };
         let value = sign_value(&self.signer, "votes/sin", self.stamp, &votes.encode());
         self.gossip.publish("votes/sin", value, GossipPriority::High);
     }

@@ -113,6 +113,7 @@ fn vote_on_a_partially_failing_node_is_compatible_with_earlier_releases() {
     for (failures_in_four, letter) in [(0, 'u'), (1, 'h'), (3, 'H')] {
         let sim = server_with_partial_failures(&[("fra", failures_in_four)]);
         let votes = sim.snapshot.pools[1].targets.iter().map(|state| state.vote).collect();
-        assert_eq!(ClusterVotes { targets_fingerprint: 1, votes }.encode(), format!("1 {letter}"));
+        let cluster_votes = ClusterVotes { targets_fingerprint: 1, votes, target_hashes: Vec::new() };
+        assert_eq!(cluster_votes.encode(), format!("1 {letter}"));
     }
 }

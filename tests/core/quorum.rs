@@ -66,7 +66,11 @@ fn peer_votes(sim: &SimServer, status_for: impl Fn(&str) -> VoteStatus) -> Arc<V
         let votes = vec![TargetVote { status: status_for(cluster), drain_flag: false }; targets.len()];
         (
             Arc::from(cluster),
-            Arc::new(ClusterVotes { targets_fingerprint: fingerprint_targets(targets.iter()), votes }),
+            Arc::new(ClusterVotes {
+                targets_fingerprint: fingerprint_targets(targets.iter()),
+                votes,
+                target_hashes: Vec::new(),
+            }),
         )
     };
     Arc::new(["fra", "sin"].map(cluster_votes).into())

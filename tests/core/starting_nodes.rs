@@ -8,7 +8,7 @@ use steerdns_core::authority::answer::worker::Worker;
 use steerdns_core::authority::publisher::{Publisher, PublisherEvent};
 use steerdns_core::dns::dynamic::journal::RecordJournal;
 use steerdns_core::health::quorum::{
-    ClusterVotes, Quorum, QuorumPeer, TargetVote, VoteStatus, fingerprint_targets,
+    ClusterVotes, Quorum, QuorumPeer, TargetVote, VoteStatus, fingerprint_targets, hash_each_target,
 };
 use steerdns_core::health::target::ProbeTarget;
 use steerdns_core::observability::alert::condition::AlertKind;
@@ -87,9 +87,13 @@ fn sin_states(sim: &SimServer) -> Vec<DisplayState> {
 }
 
 /// Delivers the votes of one peer on the `targets` of sin.
-fn receive_votes(sim: &mut SimServer, targets: &[ProbeTarget], statuses: [VoteStatus; 2]) {
+fn receive_votes<const N: usize>(sim: &mut SimServer, targets: &[ProbeTarget], statuses: [VoteStatus; N]) {
     let votes = statuses.map(|status| TargetVote { status, drain_flag: false }).to_vec();
-    let votes = ClusterVotes { targets_fingerprint: fingerprint_targets(targets.iter()), votes };
+    let votes = ClusterVotes {
+        targets_fingerprint: fingerprint_targets(targets.iter()),
+        votes,
+        target_hashes: hash_each_target(targets.iter()),
+    };
     let peer = QuorumPeer {
         name: "ns2".into(),
         region: "".into(),
@@ -153,6 +157,14 @@ fn first_vote_of_a_peer_starts_a_node_and_local_failures_count_only_after_the_ri
     assert_eq!(local_votes(&sim), [VoteStatus::Abstain; 2]);
     sim.advance(Duration::from_secs(60));
     assert_eq!(local_votes(&sim), [VoteStatus::Down, VoteStatus::Abstain]);
+}
+
+#[test]
+fn votes_on_shared_nodes_count_while_a_peer_has_another_list() {
+    let (mut sim, targets) = start_with_booting_nodes("");
+    receive_votes(&mut sim, &targets[1..], [VoteStatus::Up]);
+    assert_eq!(answered(&sim), ["192.0.2.2"]);
+    assert_eq!(sin_states(&sim)[0], DisplayState::Starting, "the peer does not have this node");
 }
 
 #[test]

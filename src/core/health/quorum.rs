@@ -9,6 +9,7 @@
 //! clients get different responses. The verdict is a pure function of the votes, so all nameservers with the
 //! same votes respond identically.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::hash::{Hash, Hasher};
@@ -129,6 +130,9 @@ pub struct ClusterVotes {
     pub targets_fingerprint: u64,
     /// A vote for each of these targets.
     pub votes: Vec<TargetVote>,
+    /// The [`hash_each_target`] of these targets if the cluster has an inventory, and otherwise empty.
+    /// Nameservers fetch an inventory at different times, so their targets often differ in a few nodes.
+    pub target_hashes: Vec<u64>,
 }
 
 /// The maximum number of votes accepted from the network for one cluster. No cluster can have that many
@@ -137,7 +141,8 @@ const MAX_VOTES: usize = 1 << 16;
 
 impl ClusterVotes {
     /// Encodes a nameserver's health votes on one cluster as text: the fingerprint of the probed addresses in
-    /// hex, followed by one letter per vote, run-length encoded (`u598d2` is 598 up, then 2 down).
+    /// hex, followed by one letter per vote, run-length encoded (`u598d2` is 598 up, then 2 down). Any hashes
+    /// of the individual addresses follow in hex, each after a space.
     pub fn encode(&self) -> String {
         let mut text = format!("{:x} ", self.targets_fingerprint);
         for run in self.votes.chunk_by(|a, b| a == b) {
@@ -146,14 +151,19 @@ impl ClusterVotes {
                 let _ = write!(text, "{}", run.len());
             }
         }
+        for hash in &self.target_hashes {
+            let _ = write!(text, " {hash:x}");
+        }
         text
     }
 
     /// Parses the output of [`ClusterVotes::encode`]. Returns `None` for any other text.
     pub fn parse(text: &str) -> Option<ClusterVotes> {
-        let (targets_fingerprint, runs) = text.split_once(' ')?;
+        let parse_hash = |hex: &str| u64::from_str_radix(hex, 16).ok();
+        let mut fields = text.split(' ');
+        let targets_fingerprint = parse_hash(fields.next()?)?;
         let mut votes = Vec::new();
-        let mut rest = runs;
+        let mut rest = fields.next()?;
         while let Some(letter) = rest.chars().next() {
             let vote = TargetVote::from_letter(letter)?;
             rest = &rest[1..];
@@ -165,13 +175,40 @@ impl ClusterVotes {
             votes.resize(votes.len() + count, vote);
             rest = &rest[digits..];
         }
-        Some(ClusterVotes { targets_fingerprint: u64::from_str_radix(targets_fingerprint, 16).ok()?, votes })
+        let target_hashes = fields.map(parse_hash).collect::<Option<Vec<u64>>>()?;
+        let is_complete = target_hashes.is_empty() || target_hashes.len() == votes.len();
+        is_complete.then_some(ClusterVotes { targets_fingerprint, votes, target_hashes })
+    }
+
+    /// Returns a peer's health votes in the order of this nameserver's `count` probe targets in the cluster,
+    /// or `None` if they cannot be matched. `fingerprint` and `hashes` identify those targets like the fields
+    /// of this type. The peer abstains on a target that it does not have.
+    pub(crate) fn match_to_targets(
+        &self,
+        fingerprint: u64,
+        hashes: &[u64],
+        count: usize,
+    ) -> Option<Cow<'_, [TargetVote]>> {
+        if self.targets_fingerprint == fingerprint && self.votes.len() == count {
+            return Some(Cow::Borrowed(self.votes.as_slice()));
+        }
+        if self.target_hashes.is_empty() || hashes.len() != count {
+            return None;
+        }
+        let by_hash: BTreeMap<u64, TargetVote> =
+            self.target_hashes.iter().copied().zip(self.votes.iter().copied()).collect();
+        Some(Cow::Owned(hashes.iter().map(|hash| by_hash.get(hash).copied().unwrap_or_default()).collect()))
     }
 }
 
+/// Hashes each of a cluster's probe targets (an address under one health check) separately, so that
+/// nameservers with different lists of nodes can still count each other's votes on the nodes that they share.
+pub fn hash_each_target<'t>(targets: impl Iterator<Item = &'t ProbeTarget>) -> Vec<u64> {
+    targets.map(|target| fingerprint_targets(std::iter::once(target))).collect()
+}
+
 /// Hashes a cluster's probe targets (each an address under one health check) and their order. Nameservers
-/// count each other's health votes only if this fingerprint shows that they probe the same targets the same
-/// way.
+/// count each other's health votes if this fingerprint shows that they probe the same targets the same way.
 pub fn fingerprint_targets<'t>(targets: impl Iterator<Item = &'t ProbeTarget>) -> u64 {
     let mut hasher = SipHasher13::new();
     for target in targets {
@@ -490,12 +527,22 @@ mod tests {
     fn cluster_votes_round_trip_and_invalid_text_is_rejected() {
         let vote = |letter| TargetVote::from_letter(letter).unwrap();
         let votes = ["uuuu", "d", "NN", "h"].concat().chars().map(vote).collect();
-        let cluster_votes = ClusterVotes { targets_fingerprint: 0xfeed, votes };
+        let cluster_votes = ClusterVotes { targets_fingerprint: 0xfeed, votes, target_hashes: Vec::new() };
         assert_eq!(cluster_votes.encode(), "feed u4dN2h");
         assert_eq!(ClusterVotes::parse(&cluster_votes.encode()), Some(cluster_votes));
         for invalid in
             ["", "feed", "feed x", "feed u99999999999999999999", "feed u65537", "feed 4u", "g u", "feed ué"]
         {
+            assert_eq!(ClusterVotes::parse(invalid), None, "{invalid}");
+        }
+    }
+
+    #[test]
+    fn target_hashes_round_trip_and_must_cover_all_votes() {
+        let cluster_votes = ClusterVotes::parse("feed ud a1 b2").unwrap();
+        assert_eq!(cluster_votes.target_hashes, [0xa1, 0xb2]);
+        assert_eq!(cluster_votes.encode(), "feed ud a1 b2");
+        for invalid in ["feed ud a1", "feed ud a1 b2 c3", "feed u x", "feed u "] {
             assert_eq!(ClusterVotes::parse(invalid), None, "{invalid}");
         }
     }

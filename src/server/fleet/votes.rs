@@ -10,7 +10,9 @@ use steerdns_core::authority::snapshot::{ClusterPools, Snapshot};
 use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::health::failback::FailbackRecords;
 use steerdns_core::health::quality::{PathQuality, PathQualityByFamily};
-use steerdns_core::health::quorum::{ClusterVotes, Quorum, QuorumPeer, fingerprint_targets};
+use steerdns_core::health::quorum::{
+    ClusterVotes, Quorum, QuorumPeer, fingerprint_targets, hash_each_target,
+};
 use steerdns_core::topology::cluster::Cluster;
 use steerdns_io::fleet::gossip::GossipPriority;
 use steerdns_io::fleet::member_state::{
@@ -78,7 +80,7 @@ impl Fleet {
             self.retract_removed_clusters(tracker, &snapshot.plan);
         }
         let clusters = snapshot.plan.inventory.clusters.iter().zip(&snapshot.pools).enumerate();
-        for (index, (Cluster { key, .. }, pools)) in clusters {
+        for (index, (Cluster { key, discovery, .. }, pools)) in clusters {
             if last.as_ref().is_some_and(|last| Arc::ptr_eq(&last.pools[index], pools)) {
                 continue;
             }
@@ -88,6 +90,10 @@ impl Fleet {
             let ballot = ClusterVotes {
                 targets_fingerprint: roll,
                 votes: targets.iter().map(|target| target.vote).collect(),
+                target_hashes: match discovery {
+                    Some(_) => hash_each_target(targets.iter().map(|target| &target.target)),
+                    None => Vec::new(),
+                },
             };
             self.publish_if_changed(
                 &format!("{VOTES_KEY_PREFIX}{key}"),

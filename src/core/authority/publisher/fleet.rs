@@ -1,6 +1,7 @@
 //! Combines this nameserver's health votes with those of the other fleet members, and divides the probes
 //! among them.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
@@ -13,8 +14,8 @@ use super::spare_capacity::SpareCapacity;
 use crate::authority::plan::Plan;
 use crate::authority::snapshot::ClusterPools;
 use crate::health::quorum::{
-    ClusterVotes, PROBERS_PER_REGION, ProbeAssignment, Quorum, QuorumPeer, QuorumResult, RegionIndexes,
-    TargetVote, VoteStatus, fingerprint_targets, is_drilled, tally_votes,
+    PROBERS_PER_REGION, ProbeAssignment, Quorum, QuorumPeer, QuorumResult, RegionIndexes, TargetVote,
+    VoteStatus, fingerprint_targets, hash_each_target, is_drilled, tally_votes,
 };
 use crate::health::target::TargetId;
 use crate::topology::cluster::ClusterId;
@@ -133,28 +134,27 @@ impl Publisher {
     pub(super) fn count_votes(&mut self, cluster: ClusterId, now: Instant) -> Option<Instant> {
         let index = usize::from(cluster.0);
         let (targets, quorum) = (self.target_ranges[index].clone(), Arc::clone(&self.fleet.quorum));
-        let mut ballots: Vec<(u8, &ClusterVotes)> = Vec::new();
+        let mut ballots: Vec<(u8, Cow<'_, [TargetVote]>)> = Vec::new();
         if !quorum.peers.is_empty() {
             let own = &self.plan.targets[targets.start as usize..targets.end as usize];
             let fingerprint = self.fleet.fingerprints[index];
             let key = &self.plan.inventory.cluster(cluster).key;
+            let has_inventory = self.plan.inventory.cluster(cluster).discovery.is_some();
+            let hashes = if has_inventory { hash_each_target(own.iter()) } else { Vec::new() };
             for (peer, region) in quorum.peers.iter().zip(&self.fleet.voter_regions.peers) {
-                let ballot =
-                    peer.cluster_votes.get(key).filter(|ballot| ballot.targets_fingerprint == fingerprint);
-                ballots.extend(
-                    ballot
-                        .filter(|ballot| ballot.votes.len() == own.len())
-                        .map(|ballot| (*region, &**ballot)),
-                );
+                let ballot = peer.cluster_votes.get(key);
+                let votes =
+                    ballot.and_then(|ballot| ballot.match_to_targets(fingerprint, &hashes, own.len()));
+                ballots.extend(votes.map(|votes| (*region, votes)));
             }
         }
         let mut next = None;
-        for (id, position) in targets.map(TargetId).zip(0..) {
+        for (id, position) in targets.map(TargetId).zip(0_usize..) {
             self.health.expire_startup_grace(id, now);
             let own = self.health.local_vote(id);
             // An isolated vantage point abstains.
             let observation = if self.isolated_since.is_some() { VoteStatus::Abstain } else { own.status };
-            let votes = || ballots.iter().map(|(region, ballot)| (*region, ballot.votes[position]));
+            let votes = || ballots.iter().map(|(region, ballot)| (*region, ballot[position]));
             let observations = votes()
                 .map(|(region, vote)| (region, vote.status))
                 .chain([(self.fleet.voter_regions.local, observation)]);
