@@ -209,6 +209,23 @@ fn cluster_has_no_nodes_and_no_alerts_before_its_first_list() {
 }
 
 #[test]
+fn first_start_waits_for_the_list_and_reports_no_outage() {
+    let mut files = config_files(INVENTORY);
+    let clusters = format!(
+        "[check.edge]\nkind = \"tcp\"\nport = 1\n\
+         [cluster.sin]\nplace = [1.35, 103.82]\ninventory = {{ {INVENTORY} }}\n"
+    );
+    files.insert("small/clusters.toml", &clusters);
+    let mut sim = SimServer::start(&files).unwrap();
+    assert!(sim.snapshot.is_warming_up);
+    list_hosts(&mut sim, 1..=1);
+    assert!(sim.snapshot.is_warming_up, "the node has not been probed yet");
+    pass_checks(&mut sim, 1..=1);
+    assert!(is_served_by(&sim, 1..=1));
+    assert!(sim.changes.iter().all(|changes| changes.all_down.is_empty()));
+}
+
+#[test]
 fn node_that_leaves_the_list_drains_and_is_then_removed() {
     let mut sim = start_with_ten_nodes();
     list_hosts(&mut sim, 1..=5);

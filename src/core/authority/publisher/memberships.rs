@@ -30,6 +30,12 @@ impl Publisher {
         &self.memberships.clusters
     }
 
+    /// Returns whether cluster `id` has an inventory whose list this server has neither fetched nor stored.
+    pub(super) fn is_awaiting_first_list(&self, id: ClusterId) -> bool {
+        let cluster = self.plan.inventory.cluster(id);
+        cluster.discovery.is_some() && !self.memberships.clusters.contains_key(&*cluster.key)
+    }
+
     /// Updates the nodes of the cluster named `key` to a new `list` from its inventory. Does nothing if that
     /// cluster has no inventory, because a reload may have removed it since the list was fetched.
     pub(super) fn apply_node_list(&mut self, key: &Arc<str>, list: &NodeList, now: Instant) {

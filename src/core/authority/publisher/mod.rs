@@ -476,12 +476,13 @@ impl Publisher {
         }
     }
 
-    /// Ends the warm-up phase after startup once all first health probe results have arrived or the deadline
-    /// has passed.
+    /// Ends the warm-up phase after startup once every inventory has a list of nodes and all first health
+    /// probe results have arrived, or the deadline has passed.
     fn check_warmup(&mut self, now: Instant) {
         let Some(deadline) = self.warmup_deadline else { return };
         // Targets that cannot be probed from here never get a result, so they are not awaited.
-        let is_waiting = self.health.target_ids().any(|id| self.health.status(id).is_awaiting_first_result());
+        let is_waiting = self.health.target_ids().any(|id| self.health.status(id).is_awaiting_first_result())
+            || self.plan.inventory.ids().any(|id| self.is_awaiting_first_list(id));
         if !is_waiting || now >= deadline {
             self.warmup_deadline = None;
             self.needs_publish = true;

@@ -21,6 +21,8 @@ impl Publisher {
     /// match `is_down`.
     pub fn new_simulated(plan: Arc<Plan>, is_down: impl Fn(&ProbeTarget) -> bool, now: Instant) -> Publisher {
         let mut publisher = Publisher::with_dynamic_zones(plan, Arc::default(), &[], now);
+        // A simulation gets neither probe results nor lists from inventories, so it must not wait for them.
+        publisher.warmup_deadline = None;
         publisher.health.assume_all_have_been_up();
         for id in publisher.health.target_ids() {
             let verdict = if is_down(publisher.health.target(id)) { Verdict::Down } else { Verdict::Up };
