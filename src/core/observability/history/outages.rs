@@ -112,7 +112,7 @@ impl OutageTracker {
         let removed = old.into_iter().filter_map(|tracker| tracker.outage).map(|mut outage| {
             outage
                 .notes
-                .push("the outage ended when a reload removed the node or changed its health check".into());
+                .push("the outage ended when the node was removed or its health check was changed".into());
             TargetOutage { up_ms: Some(time.unix_ms), ..outage }
         });
         removed.collect()
