@@ -184,3 +184,17 @@ fn restart_serves_the_nodes_that_were_serving_before_its_first_probe() {
     sim.snapshot = restarted.publish(sim.now).0.unwrap();
     assert_eq!(answered(&sim), ["192.0.2.1"]);
 }
+
+#[test]
+fn answers_that_zone_transfers_use_during_an_outage_omit_booting_nodes() {
+    let (mut sim, targets) = start_with_booting_nodes("");
+    let exported = |sim: &SimServer| {
+        let snapshot = sim.snapshot.with_started_nodes_up();
+        TestQuery::new("play.x.test.", "A").resolve(&snapshot, &mut Worker::default(), sim.now).addresses()
+    };
+    sim.select_targets("fra", None).iter().for_each(|target| sim.bring_down(target));
+    assert_eq!(exported(&sim), [IpAddr::from([198, 51, 100, 21])]);
+    sim.bring_up(&targets[0]);
+    sim.bring_down(&targets[0]);
+    assert_eq!(exported(&sim), [IpAddr::from([192, 0, 2, 1])]);
+}

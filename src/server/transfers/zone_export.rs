@@ -254,7 +254,7 @@ fn build_due_versions(
     serial_store: &SerialStore,
 ) -> Vec<Arc<ZoneVersion>> {
     let (signing, dynamic) = (Arc::clone(&snapshot.signing), Arc::clone(&snapshot.dynamic));
-    let all_up = Snapshot { signing, dynamic, ..Snapshot::all_up(Arc::clone(&snapshot.plan)) };
+    let all_up = Snapshot { signing, dynamic, ..snapshot.with_started_nodes_up() };
     let zones = (0..).zip(&snapshot.plan.served_zones).filter(|(_, zone)| zone.has_generated_serials());
     zones
         .filter(|(_, zone)| {

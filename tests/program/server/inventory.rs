@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::io::{Read, Write};
-use std::net::{IpAddr, SocketAddr, TcpListener};
+use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
 use std::thread;
 use std::time::Duration;
 
@@ -12,14 +12,18 @@ use steerdns_core::topology::discovery::{DiscoveryEndpoint, DiscoverySource, Nod
 use steerdns_core::topology::node_list::InventoryEntry;
 use steerdns_io::inventory::fetch_inventory;
 
-use crate::support::fixture::{SERVER_TOML, SINGAPORE, ServerFixture, ZONE_TEXT, fetch_status, resolve_play};
+use crate::support::dns_client::{TestQuery, TestResponse};
+use crate::support::encrypted::query_over_stream;
+use crate::support::fixture::{
+    SERVER_TOML, SERVICES_TOML, SINGAPORE, ServerFixture, ZONE_TEXT, fetch_status, resolve_play,
+};
 use crate::support::inventory::{
-    ListServer, MockNodes, RehearsedInventory, alerting_fixture, fetch_events, node_addresses,
-    rehearse_event, target_groups, wait_for_inventory_alert, wait_for_members, wait_for_nodes_up,
-    write_inventory_clusters,
+    FRANKFURT_NODE, ListServer, MockNodes, RehearsedInventory, alerting_fixture, fetch_events,
+    node_addresses, rehearse_event, target_groups, wait_for_inventory_alert, wait_for_members,
+    wait_for_nodes_up, write_inventory_clusters,
 };
 use crate::support::ports::free_port;
-use crate::support::server_process::{run_steerdns, wait_until};
+use crate::support::server_process::{TEST_TIMEOUT, run_steerdns, wait_until};
 
 impl RehearsedInventory for ListServer {
     fn list(&self, addresses: &[IpAddr]) {
@@ -279,4 +283,35 @@ fn stored_nodes_serve_offline_commands_backups_and_restarts() {
     let server = fixture.start_server();
     wait_for_members(&server, [1, 0, 0]);
     assert!(fixture.path("state/inventories.json.unusable").exists());
+}
+
+#[test]
+fn zone_transfer_omits_a_booting_node_while_its_service_is_down() {
+    let (fixture, nodes) =
+        (alerting_fixture("[transfer]\nallow = [\"127.0.0.0/8\"]\n"), MockNodes::reserve());
+    let (listed, frankfurt) = (node_addresses(1..=2), FRANKFURT_NODE.parse::<IpAddr>().unwrap());
+    nodes.boot(&listed[..1]);
+    fixture.write_file("sin.json", &target_groups(&listed));
+    write_inventory_clusters(&fixture, "file = \"sin.json\"", nodes.port);
+    let strict = "[service.strict]\nclusters = [\"sin\"]\ncheck = \"edge\"\nall_down = \"servfail\"\n";
+    fixture
+        .write_file("zones/live.example.com.toml", &format!("export = \"health\"\n{SERVICES_TOML}{strict}"));
+    let server = fixture.start_warm_server();
+    let exported = || {
+        let mut stream = TcpStream::connect(server.addresses[0]).unwrap();
+        stream.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
+        let query = TestQuery::new("live.example.com.", "AXFR").to_bytes();
+        TestResponse::parse(&query_over_stream(&mut stream, &query), None).addresses()
+    };
+    wait_for_nodes_up(&server, 1);
+    // `play` now returns Frankfurt only while Singapore is down, which shows when the export has caught up.
+    server.cli_stdout(&["drain", "fra", "--why", "a test"]);
+    wait_until("only Singapore is exported", || {
+        let addresses = exported();
+        addresses.contains(&listed[0]) && !addresses.contains(&frankfurt)
+    });
+    drop(nodes);
+    wait_until("the outage is exported", || exported().contains(&frankfurt));
+    let addresses = exported();
+    assert!(addresses.contains(&listed[0]) && !addresses.contains(&listed[1]), "{addresses:?}");
 }

@@ -216,35 +216,57 @@ impl Snapshot {
     /// Creates a snapshot (the immutable state that queries are answered from) of the compiled configuration
     /// `plan` in which every node is up, except those that configured overrides, such as drains, exclude.
     pub fn all_up(plan: Arc<Plan>) -> Snapshot {
+        Snapshot::all_up_except(plan, |_, _| 0)
+    }
+
+    /// Returns a snapshot of this one's configuration and nodes in which every node is up, like
+    /// [`Snapshot::all_up`], but without the nodes from an inventory that are still booting.
+    pub fn with_started_nodes_up(&self) -> Snapshot {
+        Snapshot::all_up_except(Arc::clone(&self.plan), |cluster, kind| {
+            self.pools[cluster].pools[kind].starting
+        })
+    }
+
+    /// Creates a snapshot of the compiled configuration `plan` in which every node is up, unless a configured
+    /// override excludes it or it is booting. `find_starting` takes the indexes of a cluster and of a pool kind
+    /// (a health check and address family), and returns a mask in which bit n is set if address n is booting.
+    fn all_up_except(plan: Arc<Plan>, find_starting: impl Fn(usize, usize) -> u128) -> Snapshot {
         let clusters = plan.inventory.clusters.iter().zip(&plan.assignments).zip(&plan.serve_all);
-        let pools = clusters.map(|((cluster, assignments), sets_by_kind)| {
-            let pools = plan.pool_kinds.iter().zip(sets_by_kind).map(|(kind, sets)| {
+        let pools = clusters.enumerate().map(|(cluster_index, ((cluster, assignments), sets_by_kind))| {
+            let kinds = plan.pool_kinds.iter().zip(sets_by_kind).enumerate();
+            let pools = kinds.map(|(kind_index, (kind, sets))| {
                 let assignment = &assignments[kind.family as usize];
-                let admitted = assignment.overrides.eligible_members();
+                let (mut overrides, starting) =
+                    (assignment.overrides, find_starting(cluster_index, kind_index));
+                overrides.exclude_unless_forced_up(starting);
+                let admitted = overrides.eligible_members();
                 let slot_count = |member: usize| if admitted >> member & 1 == 1 { SLOTS } else { 0 };
                 let slots = PoolSnapshot::slots_per_node(cluster, kind.family, slot_count);
-                let (status, sets) = match (admitted, assignment.overrides.drained) {
-                    (0, 0) => (PoolStatus::Withdrawn, sets.clone()),
-                    (0, drained) => {
-                        let table = assignment.node_assignment.build_slot_table(kind.answers, |_| drained);
-                        (PoolStatus::Drained, SlotAddressSets::new(&table, &assignment.addresses, |_| None))
-                    }
-                    _ => (PoolStatus::Up, sets.clone()),
+                let build_sets = |members: u128| {
+                    let table = assignment.node_assignment.build_slot_table(kind.answers, |_| members);
+                    SlotAddressSets::new(&table, &assignment.addresses, |_| None)
+                };
+                let admitted_sets = || if starting == 0 { sets.clone() } else { build_sets(admitted) };
+                let (status, sets) = match (admitted, overrides.drained) {
+                    (0, 0) => (PoolStatus::Withdrawn, admitted_sets()),
+                    (0, drained) => (PoolStatus::Drained, build_sets(drained)),
+                    _ => (PoolStatus::Up, admitted_sets()),
                 };
                 PoolSnapshot {
                     pool: PoolAvailability { open_slots: u64::MAX, status },
                     sets,
                     fail_open_sets: None,
                     slots,
-                    drained_but_up: assignment.overrides.drained,
-                    never_up: 0,
-                    starting: 0,
+                    drained_but_up: overrides.drained,
+                    never_up: starting,
+                    starting,
                     failback_pending: None,
                     is_mostly_failing: false,
                     is_forced_up: false,
-                    health: cluster.writer.as_ref().map(|_| {
-                        Arc::new(PoolHealth::all_up(assignment.addresses.len(), assignment.overrides))
-                    }),
+                    health: cluster
+                        .writer
+                        .as_ref()
+                        .map(|_| Arc::new(PoolHealth::all_up(assignment.addresses.len(), overrides))),
                 }
             });
             Arc::new(ClusterPools { pools: pools.collect(), targets: Vec::new(), overrides: Vec::new() })
