@@ -54,17 +54,21 @@ prefer = ["sin", "fra"]
     files
 }
 
+/// Lists 192.0.2.1 and 192.0.2.2 in the inventory of sin, and returns their probe targets.
+fn list_two_nodes(sim: &mut SimServer) -> Vec<ProbeTarget> {
+    let entries = [1, 2].map(|host| InventoryEntry::new(IpAddr::from([192, 0, 2, host]), None));
+    let list = NodeList::from_entries(&sim.snapshot.plan.inventory.clusters[0], &entries).unwrap();
+    sim.handle_event(PublisherEvent::NodesListed("sin".into(), list));
+    sim.snapshot.pools[0].targets.iter().map(|state| state.target.clone()).collect()
+}
+
 /// Starts a server for which fra is up, and sin lists 192.0.2.1 and 192.0.2.2, which both fail their probes.
 /// Also returns the probe targets of those two nodes.
 fn start_with_booting_nodes(sin_settings: &str) -> (SimServer, Vec<ProbeTarget>) {
     let mut sim = SimServer::start(&config_files(sin_settings)).unwrap();
     sim.select_targets("fra", None).iter().for_each(|target| sim.bring_up(target));
     sim.advance(Duration::from_secs(2));
-    let entries = [1, 2].map(|host| InventoryEntry::new(IpAddr::from([192, 0, 2, host]), None));
-    let list = NodeList::from_entries(&sim.snapshot.plan.inventory.clusters[0], &entries).unwrap();
-    sim.handle_event(PublisherEvent::NodesListed("sin".into(), list));
-    let targets: Vec<ProbeTarget> =
-        sim.snapshot.pools[0].targets.iter().map(|state| state.target.clone()).collect();
+    let targets = list_two_nodes(&mut sim);
     targets.iter().for_each(|target| sim.bring_down(target));
     (sim, targets)
 }
@@ -197,4 +201,19 @@ fn answers_that_zone_transfers_use_during_an_outage_omit_booting_nodes() {
     sim.bring_up(&targets[0]);
     sim.bring_down(&targets[0]);
     assert_eq!(exported(&sim), [IpAddr::from([192, 0, 2, 1])]);
+}
+
+#[test]
+fn listing_booting_nodes_at_startup_does_not_end_an_outage() {
+    let mut files = config_files("");
+    files.append("zones/x.test.toml", "[service.local]\nclusters = [\"sin\"]\n");
+    let mut sim = SimServer::start(&files).unwrap();
+    let outage_events = |sim: &SimServer| -> Vec<bool> {
+        sim.changes.iter().flat_map(|changes| &changes.all_down).map(|event| event.is_down).collect()
+    };
+    let targets = list_two_nodes(&mut sim);
+    assert!(sim.snapshot.is_warming_up);
+    assert_eq!(outage_events(&sim), [true]);
+    sim.bring_up(&targets[0]);
+    assert_eq!(outage_events(&sim), [true, false]);
 }

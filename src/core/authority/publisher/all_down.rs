@@ -25,11 +25,13 @@ impl Publisher {
     pub(super) fn update_all_down(&mut self, now: Instant) {
         for index in 0..self.plan.groups.len() {
             let group = &self.plan.groups[index];
-            // Without saved state, nodes from an inventory are out of rotation until their first probes.
+            // Without saved state, nodes from an inventory are out of rotation until their first probes. That
+            // neither starts an outage nor ends one.
             let is_starting =
                 |id: &ClusterId| self.pools[usize::from(id.0)].pools[usize::from(group.kind)].starting != 0;
             let is_undecided = self.warmup_deadline.is_some() && group.candidates.iter().any(is_starting);
-            let is_down = !is_undecided && is_group_down(&self.plan, group, &self.pools);
+            let is_down =
+                (!is_undecided || self.all_down[index]) && is_group_down(&self.plan, group, &self.pools);
             if std::mem::replace(&mut self.all_down[index], is_down) == is_down {
                 continue;
             }
