@@ -239,12 +239,14 @@ fn write_balance_metrics(text: &mut Exposition, balance: &BalanceStats) {
 }
 
 /// Writes the metric for this server's own result of each health check of each node address: 1 if up or
-/// suspect (failing, but not yet down), 0 if down, NaN if unknown.
+/// suspect (failing, but not yet down), 0 if down, NaN if unknown. Omits nodes from an inventory that are
+/// still booting, so that dashboards and alerting rules do not count them as down.
 fn write_verdict_metrics(text: &mut Exposition, snapshot: &Snapshot) {
     let help = "Result of a health check for a node address, as seen by this nameserver: 1 if up or \
                 suspect, 0 if down, NaN if unknown.";
     let mut states = text.family("steerdns_health_up", MetricKind::Gauge, help);
-    for target_state in snapshot.pools.iter().flat_map(|pools| &pools.targets) {
+    let targets = snapshot.pools.iter().flat_map(|pools| &pools.targets);
+    for target_state in targets.filter(|state| !state.is_starting) {
         let up = match target_state.local_verdict.verdict {
             Verdict::Up | Verdict::Suspect { .. } => 1.0,
             Verdict::Down => 0.0,

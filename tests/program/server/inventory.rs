@@ -315,3 +315,28 @@ fn zone_transfer_omits_a_booting_node_while_its_service_is_down() {
     let addresses = exported();
     assert!(addresses.contains(&listed[0]) && !addresses.contains(&listed[1]), "{addresses:?}");
 }
+
+#[test]
+fn booting_node_is_shown_as_starting_and_not_counted_as_down() {
+    let (fixture, nodes) = (alerting_fixture(""), MockNodes::reserve());
+    nodes.boot(&node_addresses(1..=1));
+    fixture.write_file("sin.json", &target_groups(&node_addresses(1..=2)));
+    write_inventory_clusters(&fixture, "file = \"sin.json\"", nodes.port);
+    let server = fixture.start_warm_server();
+    wait_for_nodes_up(&server, 1);
+    for command in ["status", "nodes"] {
+        wait_until(&format!("`{command}` shows the booting node and its error"), || {
+            let text = server.cli_stdout(&[command, "--format", "text"]);
+            text.lines()
+                .any(|line| ["sin/127-0-1-2", "starting", "refused"].iter().all(|word| line.contains(word)))
+        });
+    }
+    wait_until("the dashboard shows the booting node", || {
+        let page = server.admin_get("/");
+        page.contains("0 down, 1 starting") && page.contains(": starting for ")
+    });
+    let metrics = server.admin_get("/metrics");
+    let has_health =
+        |node: &str| metrics.contains(&format!("steerdns_health_up{{cluster=\"sin\",node=\"{node}\""));
+    assert!(has_health("127-0-1-1") && !has_health("127-0-1-2"), "{metrics}");
+}
