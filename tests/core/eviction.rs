@@ -16,6 +16,7 @@ use steerdns_core::observability::eviction::hook::{EvictionCause, EvictionHook};
 use steerdns_core::observability::eviction::manager::{
     EvictionError, EvictionEvent, EvictionManager, EvictionObstacle, EvictionStep,
 };
+use steerdns_core::topology::node_list::{InventoryEntry, NodeList};
 
 const HOOK: &str = "[evict.edges]\nkind = \"exec\"\ncommand = [\"/bin/true\"]\n";
 const CLUSTERS: &str = r#"
@@ -194,6 +195,30 @@ fn drained_node_is_evicted_once_per_episode_after_its_longest_ttl() {
         assert_eq!(fleet.run_for(1), [""; 0]);
         assert_eq!(fleet.servers[0].manager.claims(), EvictionClaims::new());
     }
+}
+
+#[test]
+fn inventory_node_is_evicted_only_after_it_has_been_up() {
+    let mut files = config_files(HOOK, PLAY);
+    files.append(
+        "zones/clusters.toml",
+        "[cluster.hkg]\nplace = [22.3, 114.2]\ncheck = \"edge\"\n\
+         inventory = { file = \"hkg.json\", networks = [\"198.51.100.0/24\"], max = 10 }\n",
+    );
+    let mut fleet = EvictionSim::from_files(1, &files);
+    let entries = [InventoryEntry::new([198, 51, 100, 1].into(), None)];
+    let list = NodeList::from_entries(&fleet.sim.snapshot.plan.inventory.clusters[2], &entries).unwrap();
+    fleet.sim.handle_event(PublisherEvent::NodesListed("hkg".into(), list));
+    let target = fleet.sim.snapshot.pools[2].targets[0].target.clone();
+    fleet.sim.bring_down(&target);
+    fleet.apply_override("drain", "hkg");
+    assert_eq!(fleet.run_for(30), [""; 0]);
+
+    fleet.apply_override("clear", "hkg");
+    fleet.sim.bring_up(&target);
+    assert_eq!(fleet.run_for(10), [""; 0]);
+    fleet.apply_override("drain", "hkg");
+    assert_eq!(fleet.run_for(30), ["6s ns1 198-51-100-1"]);
 }
 
 #[test]

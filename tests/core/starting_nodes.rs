@@ -14,6 +14,8 @@ use steerdns_core::health::target::ProbeTarget;
 use steerdns_core::observability::alert::condition::AlertKind;
 use steerdns_core::observability::alert::display_state::{DisplayState, collect_node_states};
 use steerdns_core::observability::alert::evaluate::health_conditions;
+use steerdns_core::observability::history::outages::{FailOpenPools, OutageTracker};
+use steerdns_core::observability::history::period::ClockReading;
 use steerdns_core::topology::node_list::{InventoryEntry, NodeList};
 
 use crate::support::dns_client::TestQuery;
@@ -216,4 +218,31 @@ fn listing_booting_nodes_at_startup_does_not_end_an_outage() {
     assert_eq!(outage_events(&sim), [true]);
     sim.bring_up(&targets[0]);
     assert_eq!(outage_events(&sim), [true, false]);
+}
+
+#[test]
+fn booting_nodes_neither_suggest_nor_hide_a_local_network_fault() {
+    let suspects_network = |sim: &SimServer| alert_kinds(sim).contains(&AlertKind::VantageInDoubt);
+    let (mut sim, targets) = start_with_booting_nodes("");
+    sim.select_targets("fra", None).iter().for_each(|target| sim.bring_down(target));
+    assert!(!suspects_network(&sim), "only one cluster has failed");
+    sim.bring_up(&targets[0]);
+    sim.bring_down(&targets[0]);
+    assert!(suspects_network(&sim), "all nodes that had been up failed together");
+}
+
+#[test]
+fn incident_reports_record_a_failure_only_after_the_first_success() {
+    let (mut sim, targets) = start_with_booting_nodes("");
+    let mut tracker = OutageTracker::default();
+    let mut count_outages = |sim: &SimServer| {
+        let time = ClockReading { instant: sim.now, unix_ms: 1_800_000_000_000 };
+        tracker.observe_snapshot(&Arc::new(sim.snapshot.clone()), &FailOpenPools::new(), time);
+        tracker.ongoing_outages().count()
+    };
+    assert_eq!(count_outages(&sim), 0);
+    sim.bring_up(&targets[0]);
+    assert_eq!(count_outages(&sim), 0);
+    sim.bring_down(&targets[0]);
+    assert_eq!(count_outages(&sim), 1);
 }
