@@ -14,6 +14,8 @@ use steerdns_core::health::target::ProbeTarget;
 use steerdns_core::observability::alert::condition::AlertKind;
 use steerdns_core::observability::alert::display_state::{DisplayState, collect_node_states};
 use steerdns_core::observability::alert::evaluate::health_conditions;
+use steerdns_core::observability::history::outages::{FailOpenPools, OutageTracker};
+use steerdns_core::observability::history::period::ClockReading;
 use steerdns_core::topology::node_list::{InventoryEntry, NodeList};
 
 use crate::support::dns_client::TestQuery;
@@ -54,17 +56,21 @@ prefer = ["sin", "fra"]
     files
 }
 
+/// Lists 192.0.2.1 and 192.0.2.2 in the inventory of sin, and returns their probe targets.
+fn list_two_nodes(sim: &mut SimServer) -> Vec<ProbeTarget> {
+    let entries = [1, 2].map(|host| InventoryEntry::new(IpAddr::from([192, 0, 2, host]), None));
+    let list = NodeList::from_entries(&sim.snapshot.plan.inventory.clusters[0], &entries).unwrap();
+    sim.handle_event(PublisherEvent::NodesListed("sin".into(), list));
+    sim.snapshot.pools[0].targets.iter().map(|state| state.target.clone()).collect()
+}
+
 /// Starts a server for which fra is up, and sin lists 192.0.2.1 and 192.0.2.2, which both fail their probes.
 /// Also returns the probe targets of those two nodes.
 fn start_with_booting_nodes(sin_settings: &str) -> (SimServer, Vec<ProbeTarget>) {
     let mut sim = SimServer::start(&config_files(sin_settings)).unwrap();
     sim.select_targets("fra", None).iter().for_each(|target| sim.bring_up(target));
     sim.advance(Duration::from_secs(2));
-    let entries = [1, 2].map(|host| InventoryEntry::new(IpAddr::from([192, 0, 2, host]), None));
-    let list = NodeList::from_entries(&sim.snapshot.plan.inventory.clusters[0], &entries).unwrap();
-    sim.handle_event(PublisherEvent::NodesListed("sin".into(), list));
-    let targets: Vec<ProbeTarget> =
-        sim.snapshot.pools[0].targets.iter().map(|state| state.target.clone()).collect();
+    let targets = list_two_nodes(&mut sim);
     targets.iter().for_each(|target| sim.bring_down(target));
     (sim, targets)
 }
@@ -195,4 +201,60 @@ fn restart_serves_the_nodes_that_were_serving_before_its_first_probe() {
         Publisher::with_stored_state(&plan, &RecordJournal::default(), memberships, &stored, sim.now);
     sim.snapshot = restarted.publish(sim.now).0.unwrap();
     assert_eq!(answered(&sim), ["192.0.2.1"]);
+}
+
+#[test]
+fn answers_that_zone_transfers_use_during_an_outage_omit_booting_nodes() {
+    let (mut sim, targets) = start_with_booting_nodes("");
+    let exported = |sim: &SimServer| {
+        let snapshot = sim.snapshot.with_started_nodes_up();
+        TestQuery::new("play.x.test.", "A").resolve(&snapshot, &mut Worker::default(), sim.now).addresses()
+    };
+    sim.select_targets("fra", None).iter().for_each(|target| sim.bring_down(target));
+    assert_eq!(exported(&sim), [IpAddr::from([198, 51, 100, 21])]);
+    sim.bring_up(&targets[0]);
+    sim.bring_down(&targets[0]);
+    assert_eq!(exported(&sim), [IpAddr::from([192, 0, 2, 1])]);
+}
+
+#[test]
+fn listing_booting_nodes_at_startup_does_not_end_an_outage() {
+    let mut files = config_files("");
+    files.append("zones/x.test.toml", "[service.local]\nclusters = [\"sin\"]\n");
+    let mut sim = SimServer::start(&files).unwrap();
+    let outage_events = |sim: &SimServer| -> Vec<bool> {
+        sim.changes.iter().flat_map(|changes| &changes.all_down).map(|event| event.is_down).collect()
+    };
+    let targets = list_two_nodes(&mut sim);
+    assert!(sim.snapshot.is_warming_up);
+    assert_eq!(outage_events(&sim), [true]);
+    sim.bring_up(&targets[0]);
+    assert_eq!(outage_events(&sim), [true, false]);
+}
+
+#[test]
+fn booting_nodes_neither_suggest_nor_hide_a_local_network_fault() {
+    let suspects_network = |sim: &SimServer| alert_kinds(sim).contains(&AlertKind::VantageInDoubt);
+    let (mut sim, targets) = start_with_booting_nodes("");
+    sim.select_targets("fra", None).iter().for_each(|target| sim.bring_down(target));
+    assert!(!suspects_network(&sim), "only one cluster has failed");
+    sim.bring_up(&targets[0]);
+    sim.bring_down(&targets[0]);
+    assert!(suspects_network(&sim), "all nodes that had been up failed together");
+}
+
+#[test]
+fn incident_reports_record_a_failure_only_after_the_first_success() {
+    let (mut sim, targets) = start_with_booting_nodes("");
+    let mut tracker = OutageTracker::default();
+    let mut count_outages = |sim: &SimServer| {
+        let time = ClockReading { instant: sim.now, unix_ms: 1_800_000_000_000 };
+        tracker.observe_snapshot(&Arc::new(sim.snapshot.clone()), &FailOpenPools::new(), time);
+        tracker.ongoing_outages().count()
+    };
+    assert_eq!(count_outages(&sim), 0);
+    sim.bring_up(&targets[0]);
+    assert_eq!(count_outages(&sim), 0);
+    sim.bring_down(&targets[0]);
+    assert_eq!(count_outages(&sim), 1);
 }
