@@ -16,6 +16,11 @@ use steerdns_io::probe::runner::DEFAULT_MAX_IN_FLIGHT;
 const BASE_RESERVE: usize = 128;
 /// Descriptors of a thread that serves connections or an XDP queue, not counting its listening sockets.
 const PER_THREAD_RESERVE: usize = 4;
+/// Descriptors of a listening socket: one for its listener, one in the server's socket pool, and a temporary
+/// one while the socket is passed to systemd or to the process that replaces this one.
+const PER_SOCKET_RESERVE: usize = 3;
+/// Descriptors of a TCP listener, which also accepts a connection before it closes another to make room.
+const PER_TCP_LISTENER_RESERVE: usize = PER_SOCKET_RESERVE + 1;
 /// Descriptors are reserved for at least this many fleet members, because `peers` need not list them all.
 const MIN_FLEET_MEMBERS: usize = 16;
 /// The soft limit is raised to this multiple of the calculated need. The margin is for probes that use
@@ -116,18 +121,20 @@ fn raise_file_limit(needed: usize) -> std::io::Result<usize> {
 /// Returns how many file descriptors a server with `config` needs for everything except probes and DNS or
 /// HTTPS connections.
 fn count_reserved_files(config: &ServerConfig) -> usize {
-    // A TCP listener counts twice, because it accepts a connection before it closes another to make room.
-    let plain = config.listen.len() * (udp_thread_count(config) + 2) + PER_THREAD_RESERVE;
+    let per_address = udp_thread_count(config) * PER_SOCKET_RESERVE + PER_TCP_LISTENER_RESERVE;
+    let plain = config.listen.len() * per_address + PER_THREAD_RESERVE;
     // An interface has about one receive queue per core, and there is one TLS thread per core.
     let xdp = config.udp.xdp.as_ref().map_or(0, |_| tls_thread_count() * PER_THREAD_RESERVE);
     let encrypted = config.https.as_ref().map_or(0, |https| {
         let listeners = https.value.listen.len() + https.value.dot.len();
-        tls_thread_count() * (2 * listeners + PER_THREAD_RESERVE) + https.value.doq.len()
+        tls_thread_count() * (listeners * PER_TCP_LISTENER_RESERVE + PER_THREAD_RESERVE)
+            + https.value.doq.len() * PER_SOCKET_RESERVE
     });
-    let admin = config.admin.as_ref().map_or(0, |_| http::MAX_CONNECTIONS + 2);
+    let admin = config.admin.as_ref().map_or(0, |_| http::MAX_CONNECTIONS + PER_TCP_LISTENER_RESERVE);
     // Two members may briefly have a connection in each direction.
     let fleet = config.fleet.as_ref().map_or(0, |fleet| {
-        MAX_CONCURRENT_HANDSHAKES + 2 + 2 * fleet.value.peers.len().max(MIN_FLEET_MEMBERS)
+        let members = fleet.value.peers.len().max(MIN_FLEET_MEMBERS);
+        MAX_CONCURRENT_HANDSHAKES + PER_TCP_LISTENER_RESERVE + 2 * members
     });
     BASE_RESERVE + plain + xdp + encrypted + admin + fleet
 }

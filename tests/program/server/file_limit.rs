@@ -50,3 +50,21 @@ fn idle_connections_leave_descriptors_for_new_connections_probes_and_state_files
         assert_eq!(server.metric(metric), 0.0, "{metric}");
     }
 }
+
+#[test]
+#[cfg(target_os = "linux")]
+fn budget_leaves_room_for_all_descriptors_of_the_listening_sockets() {
+    let fixture = ServerFixture::new();
+    // Enough sockets that the fixed reserve for files cannot hide a miscount.
+    let addresses = SERVER_TOML.replacen("\"]", "\", \"127.0.0.2:0\", \"127.0.0.3:0\"]", 1);
+    fixture.write_file("steerdns.toml", &format!("{addresses}[udp]\nthreads = 64\n"));
+    let wrapper = ["sh", "-c", "ulimit -n 2048 && exec \"$@\"", "sh"];
+    let server = ServerProcess::start_with_wrapper(&wrapper, &fixture.config_path(), &[]);
+    server.wait_for_log(0, "the open file limit is 2048");
+    let entries = server.log_entries();
+    let budget = entries.iter().find(|entry| entry["tcp_connections"].is_u64()).unwrap();
+    let shares: u64 = ["probes", "tcp_connections"].iter().map(|user| budget[*user].as_u64().unwrap()).sum();
+    let open = std::fs::read_dir(format!("/proc/{}/fd", server.pid())).unwrap().count() as u64;
+    // A handover needs one more descriptor for each UDP socket.
+    assert!(open + shares + 3 * 64 <= 2048, "{open} descriptors are open, and the budget is {budget}");
+}
