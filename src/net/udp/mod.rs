@@ -42,30 +42,37 @@ const RECV_ERROR_DELAY: Duration = Duration::from_millis(10);
 ///
 /// The socket must come from [`listen::bind_listeners`](crate::listen::bind_listeners), whose read timeout
 /// bounds how long it takes to notice shutdown. `max_message_len` is the maximum length of a query or
-/// response in bytes.
+/// response in bytes. The limit rises to 4,224 bytes once a TSIG key is configured, because some clients send
+/// large dynamic updates over UDP.
 pub fn serve(
     socket: &Arc<UdpSocket>,
     handler: &HandlerContext,
-    worker: Worker,
+    mut worker: Worker,
     counters: &QueryCounters,
     max_message_len: usize,
 ) -> io::Result<()> {
-    let (local, fits_default) = (socket.local_addr()?, max_message_len <= DEFAULT_BUFFER_LEN);
-    if fits_default {
-        run_batch_loop(MmsgBatch::<DEFAULT_BUFFER_LEN>::new(local), socket, handler, worker, counters)
-    } else {
-        run_batch_loop(MmsgBatch::<LARGE_BUFFER_LEN>::new(local), socket, handler, worker, counters)
+    let local = socket.local_addr()?;
+    if max_message_len <= DEFAULT_BUFFER_LEN {
+        let batch = MmsgBatch::<DEFAULT_BUFFER_LEN>::new(local);
+        worker = run_batch_loop(batch, socket, handler, worker, counters);
     }
+    if !handler.is_stopping() {
+        run_batch_loop(MmsgBatch::<LARGE_BUFFER_LEN>::new(local), socket, handler, worker, counters);
+    }
+    Ok(())
 }
 
-/// Receives, answers and sends batches of datagrams on `socket` until shutdown.
+/// Receives, answers and sends batches of datagrams on `socket` until shutdown, or until a reload adds a TSIG
+/// key and the buffers of `batch` are too small for dynamic updates. Returns `worker` for further use.
 fn run_batch_loop<const BUFFER: usize>(
     mut batch: MmsgBatch<BUFFER>,
     socket: &Arc<UdpSocket>,
     handler: &HandlerContext,
     mut worker: Worker,
     counters: &QueryCounters,
-) -> io::Result<()> {
+) -> Worker {
+    let needs_larger_buffers =
+        |snapshot: &Snapshot| BUFFER < LARGE_BUFFER_LEN && !snapshot.plan.settings.keys.is_empty();
     let mut clock = CachedClock::start();
     let mut prefetch = BatchPrefetcher::new(BATCH_SIZE);
     while !handler.is_stopping() {
@@ -76,22 +83,30 @@ fn run_batch_loop<const BUFFER: usize>(
                     counters.counts[QueryEvent::ReceiveFailed].increment();
                     thread::park_timeout(RECV_ERROR_DELAY);
                 }
+                if needs_larger_buffers(&handler.snapshot_cell.load()) {
+                    break;
+                }
                 continue;
             }
         };
+        let snapshot = handler.snapshot_cell.load();
         answer_batch(
             &mut batch,
             received,
             socket,
             handler,
+            &snapshot,
             &mut worker,
             &mut prefetch,
             counters,
             clock.now(),
         );
         batch.send_responses(socket, counters);
+        if needs_larger_buffers(&snapshot) {
+            break;
+        }
     }
-    Ok(())
+    worker
 }
 
 /// A batch of received datagrams from a socket or XDP. Each response is written into its query's buffer.
@@ -128,17 +143,17 @@ pub(crate) fn answer_batch(
     received: usize,
     socket: &Arc<UdpSocket>,
     handler: &HandlerContext,
+    snapshot: &Snapshot,
     worker: &mut Worker,
     prefetch: &mut BatchPrefetcher,
     counters: &QueryCounters,
     now: QueryTime,
 ) {
-    let snapshot = handler.snapshot_cell.load();
     let has_proxies = !snapshot.plan.settings.proxy_networks.is_empty();
     if has_proxies || worker.tap.as_mut().is_some_and(|tap| tap.may_sample_batch(received)) {
-        answer_batch_individually(batch, received, socket, handler, &snapshot, worker, counters, now);
+        answer_batch_individually(batch, received, socket, handler, snapshot, worker, counters, now);
     } else {
-        answer_batch_untapped(batch, received, socket, handler, &snapshot, worker, prefetch, counters, now);
+        answer_batch_untapped(batch, received, socket, handler, snapshot, worker, prefetch, counters, now);
     }
 }
 

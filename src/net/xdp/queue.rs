@@ -164,7 +164,17 @@ impl XdpQueue {
                         self.queries.partition_point(|query| query.listener_index < last.listener_index);
                     let received = self.queries.len() - first;
                     let mut batch = ListenerBatch::new(&mut self, first);
-                    answer_batch(&mut batch, received, socket, handler, worker, &mut prefetch, counters, now);
+                    answer_batch(
+                        &mut batch,
+                        received,
+                        socket,
+                        handler,
+                        &handler.snapshot_cell.load(),
+                        worker,
+                        &mut prefetch,
+                        counters,
+                        now,
+                    );
                     self.send_responses(first, socket, counters);
                 }
             }

@@ -11,15 +11,20 @@ use crate::support::updates::{K8S_ZONE, encode_update, keys_toml, sign_message};
 
 fn dynamic_zone_fixture() -> ServerFixture {
     let fixture = ServerFixture::new();
+    add_dynamic_zone(&fixture, SERVER_TOML);
+    fixture
+}
+
+/// Adds a dynamic zone to `fixture`, and writes `server_toml` with the zone's TSIG keys to steerdns.toml.
+fn add_dynamic_zone(fixture: &ServerFixture, server_toml: &str) {
     let check = format!("[check.ingress]\nkind = \"tcp\"\nport = {}\n", fixture.backends[0].address.port());
-    fixture.write_file("steerdns.toml", &format!("{SERVER_TOML}{}", keys_toml(&["ci", "sin"])));
+    fixture.write_file("steerdns.toml", &format!("{server_toml}{}", keys_toml(&["ci", "sin"])));
     fixture.write_file("zones/clusters.toml", &fixture.clusters_toml(&["sin-1", "sin-2"], &check));
     fixture.write_file("zones/k8s.example.com.zone", K8S_ZONE);
     fixture.write_file(
         "zones/k8s.example.com.toml",
         "[dynamic]\nkeys = [\"ci\"]\nnetworks = [\"127.0.0.0/8\"]\nfrom = { sin = \"sin\" }\nservice = { check = \"ingress\" }\n",
     );
-    fixture
 }
 
 /// Sends an UPDATE signed with `key` and returns the RCODE.
@@ -90,4 +95,19 @@ fn a_challenge_that_masks_a_wildcard_is_listed_until_it_is_deleted() {
     });
     assert_eq!(send_update(&server, "ci", &["delete _acme-challenge.shop.apps"]), 0);
     wait_until("the problem clears", || find_problem(&server, "WildcardMasked").is_none());
+}
+
+#[test]
+fn a_large_udp_update_needs_no_restart_after_a_reload_adds_the_first_key() {
+    let fixture = ServerFixture::new();
+    let server_toml = format!("{SERVER_TOML}[udp]\nthreads = 1\n");
+    fixture.write_file("steerdns.toml", &server_toml);
+    let server = fixture.start_server();
+    add_dynamic_zone(&fixture, &server_toml);
+    server.cli_stdout(&["reload"]);
+    // After this exchange, the only UDP thread has seen the keys.
+    assert_eq!(send_update(&server, "ci", &["add small 60 TXT a"]), 0);
+    let lines: Vec<String> =
+        (0..10).map(|index| format!("add t{index} 60 TXT {}", "x".repeat(200))).collect();
+    assert_eq!(send_update(&server, "ci", &lines.iter().map(String::as_str).collect::<Vec<_>>()), 0);
 }
