@@ -57,6 +57,7 @@ use steerdns_core::observability::alert::signing::signing_conditions;
 use steerdns_core::observability::alert::slow_path::SlowPathMonitor;
 use steerdns_core::observability::alert::timing::AlertTiming;
 use steerdns_core::observability::alert::unlocated::UnlocatedMonitor;
+use steerdns_core::observability::alert::withdrawal::long_withdrawal_condition;
 use steerdns_core::observability::eviction::hook::EvictionHook;
 use steerdns_io::admin::events::EventKind;
 use steerdns_io::load::LoadedConfig;
@@ -308,6 +309,8 @@ fn collect_server_conditions(
         listener_certificate_condition(cert.remaining_validity(), cert.validity_period(), now)
     }));
     conditions.extend(stats.listeners().alert_conditions(is_address_assigned, now));
+    let withdrawal = stats.readiness().withdrawal();
+    conditions.extend(withdrawal.and_then(|withdrawal| long_withdrawal_condition(&withdrawal, now)));
     conditions.extend(slow_path_monitor.update(stats.slow_path_rejections(), Instant::now(), now));
     conditions.extend({
         let (mut clocks, instant) = (stats.clock_monitor(), Instant::now());

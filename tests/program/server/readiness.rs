@@ -9,6 +9,8 @@ use crate::support::fixture::{
     SERVER_TOML, SINGAPORE, ServerFixture, fetch_status, resolve_play, wait_for_verdict,
 };
 use crate::support::server_process::{ServerProcess, TEST_TIMEOUT, wait_until};
+use steerdns_core::observability::status::Withdrawal;
+use steerdns_io::state::write_withdrawal;
 
 /// Returns the HTTP response to `GET /readyz`, with its head.
 fn fetch_readiness(server: &ServerProcess) -> String {
@@ -91,6 +93,23 @@ fn withdrawal_is_reported_and_audited_and_survives_a_crash() {
     assert_eq!(done[0]["asked"]["why"], "kernel upgrade");
     drop(server);
     assert!(fetch_status(&start_ready_server(&fixture))["withdrawn"].is_null());
+}
+
+#[test]
+fn forgotten_withdrawal_raises_an_alert_until_it_ends() {
+    let fixture = ServerFixture::new();
+    assert!(fixture.start_server().stop().success());
+    let withdrawal =
+        Withdrawal { since: "2020-01-01T00:00:00.000Z".into(), who: "ana".into(), why: "disk".into() };
+    write_withdrawal(&fixture.path("state"), Some(&withdrawal)).unwrap();
+    let server = fixture.start_server();
+    let is_reported = || {
+        let status = fetch_status(&server);
+        status["wrong"].as_array().unwrap().iter().any(|problem| problem["alert"] == "NameserverWithdrawn")
+    };
+    wait_until("the withdrawal is reported", is_reported);
+    server.cli_stdout(&["announce"]);
+    wait_until("the problem clears", || !is_reported());
 }
 
 #[test]

@@ -99,6 +99,8 @@ pub enum AlertKind {
     NameserverAlone,
     /// The other fleet members receive nothing from one nameserver.
     NameserverSilent,
+    /// An operator withdrew this nameserver from its routers and load balancers long ago.
+    NameserverWithdrawn,
     /// The nameservers of a fleet have different configurations, databases or verdicts.
     FleetDiffers,
     /// This nameserver's fleet certificate was not renewed in time.
@@ -147,7 +149,7 @@ pub enum AlertKind {
 
 impl AlertKind {
     /// All kinds except [`AlertKind::Test`].
-    pub const ALL: [AlertKind; 50] = [
+    pub const ALL: [AlertKind; 51] = [
         AlertKind::AllDown,
         AlertKind::NamesDown,
         AlertKind::VantageInDoubt,
@@ -178,6 +180,7 @@ impl AlertKind {
         AlertKind::CommitPinned,
         AlertKind::NameserverAlone,
         AlertKind::NameserverSilent,
+        AlertKind::NameserverWithdrawn,
         AlertKind::FleetDiffers,
         AlertKind::FleetCertificate,
         AlertKind::ListenerCertificate,
@@ -233,6 +236,7 @@ impl AlertKind {
             AlertKind::CommitPinned => "CommitPinned",
             AlertKind::NameserverAlone => "NameserverAlone",
             AlertKind::NameserverSilent => "NameserverSilent",
+            AlertKind::NameserverWithdrawn => "NameserverWithdrawn",
             AlertKind::FleetDiffers => "FleetDiffers",
             AlertKind::FleetCertificate => "FleetCertificate",
             AlertKind::ListenerCertificate => "ListenerCertificate",
@@ -287,6 +291,7 @@ impl AlertKind {
             | AlertKind::KeysUnusable
             | AlertKind::NameserverAlone
             | AlertKind::NameserverSilent
+            | AlertKind::NameserverWithdrawn
             | AlertKind::FleetDiffers
             | AlertKind::FleetCertificate
             | AlertKind::ListenerCertificate
@@ -343,6 +348,7 @@ impl AlertKind {
                 | AlertKind::StateUnwritten
                 | AlertKind::KeysUnusable
                 | AlertKind::NameserverAlone
+                | AlertKind::NameserverWithdrawn
                 | AlertKind::FleetCertificate
                 | AlertKind::ListenerCertificate
                 | AlertKind::ListenerClosed

@@ -46,3 +46,4 @@ pub mod timing;
 pub mod unlocated;
 mod unprobeable;
 pub mod viewer_impact;
+pub mod withdrawal;

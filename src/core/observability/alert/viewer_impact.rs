@@ -377,6 +377,7 @@ impl<'s> ViewerImpactAnalyzer<'s> {
             | AlertKind::KeysUnusable
             | AlertKind::NameserverAlone
             | AlertKind::NameserverSilent
+            | AlertKind::NameserverWithdrawn
             | AlertKind::FleetCertificate
             | AlertKind::ClockOff
             | AlertKind::SecondaryBehind

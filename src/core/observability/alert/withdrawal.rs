@@ -1,0 +1,35 @@
+//! The alert for a `steerdns withdraw` that may have been forgotten.
+
+use std::time::Duration;
+
+use super::condition::{AlertCondition, AlertKind, sanitize_line};
+use super::message::parse_rfc3339;
+use crate::observability::status::Withdrawal;
+
+/// How long a nameserver can be withdrawn without an alert. Most maintenance ends sooner.
+const MAINTENANCE_WINDOW: Duration = Duration::from_secs(4 * 3600);
+
+/// Returns a condition if `withdrawal`, an operator's request that routers and load balancers send no queries
+/// to this nameserver, has lasted longer than typical maintenance. `now` is Unix time.
+pub fn long_withdrawal_condition(withdrawal: &Withdrawal, now: Duration) -> Option<AlertCondition> {
+    let Withdrawal { since, who, why } = withdrawal;
+    let since = parse_rfc3339(since).filter(|since| now.saturating_sub(*since) >= MAINTENANCE_WINDOW)?;
+    let summary = sanitize_line(&format!("this nameserver is still withdrawn by {who} ({why})"));
+    Some(AlertCondition::server_wide(AlertKind::NameserverWithdrawn, summary, since))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::observability::alert::message::format_rfc3339;
+
+    #[test]
+    fn withdrawal_is_reported_only_after_the_maintenance_window() {
+        let since = Duration::from_secs(1_800_000_000);
+        let withdrawal = Withdrawal { since: format_rfc3339(since), who: "ana".into(), why: "disk".into() };
+        let reported_since = |now| long_withdrawal_condition(&withdrawal, now).map(|found| found.since);
+        assert_eq!(reported_since(Duration::ZERO), None);
+        assert_eq!(reported_since(since + MAINTENANCE_WINDOW - Duration::from_secs(1)), None);
+        assert_eq!(reported_since(since + MAINTENANCE_WINDOW), Some(since));
+    }
+}
