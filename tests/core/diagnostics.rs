@@ -505,6 +505,18 @@ fn diagnostics_never_repeat_the_password_of_a_url_in_any_key() {
 }
 
 #[test]
+fn source_lines_mask_a_password_that_contains_a_quote() {
+    for value in [
+        r#""smtp://ana:MARK\"MARK@example.com""#,
+        r#"'smtp://ana:MARK"MARK@example.com'"#,
+        r#""smtp://ana:MARK'MARK@example.com""#,
+    ] {
+        let line = render_last_line("steerdns.toml", &format!("nsid = {value}"));
+        assert!(line.contains("@example.com") && !line.contains("MARK"), "{line}");
+    }
+}
+
+#[test]
 fn rendering_redacts_urls_in_every_part_of_a_diagnostic() {
     let text = "see https://ana:MARK@example.com/";
     let source = Arc::new(SourceFile { path: "a.toml".into(), text: "a = 1\n".into() });

@@ -237,14 +237,28 @@ fn is_secret_name(name: &str) -> bool {
     name == "cmd" || !name.ends_with("file") && SECRET_NAME_PARTS.iter().any(|part| name.contains(part))
 }
 
-/// Returns the byte ranges of the credentials of the URLs in a line. The text between two double quotes counts
-/// as one value, so that a password with spaces is masked completely.
+/// Returns the byte ranges of the credentials of the URLs in a line, which may overlap. A quoted string counts
+/// as one value, so that a password with spaces or quotes is masked completely.
 fn find_credentials(line: &str) -> impl Iterator<Item = Range<usize>> {
-    let mut next_start = 0;
-    line.split('"').filter_map(move |value| {
-        let start = next_start;
-        next_start += value.len() + 1;
+    let single_quoted = split_at_quotes(line, '\'').skip(1).step_by(2);
+    split_at_quotes(line, '"').chain(single_quoted).filter_map(|(start, value)| {
         find_value_credentials(value).map(|range| start + range.start..start + range.end)
+    })
+}
+
+/// Splits `line` at each `quote`, and returns the parts with their byte offsets. A backslash escapes only a
+/// double quote, as in TOML.
+fn split_at_quotes(line: &str, quote: char) -> impl Iterator<Item = (usize, &str)> {
+    let (mut next_start, mut is_escaped) = (0, false);
+    let is_delimiter = move |character: char| {
+        let is_quote = character == quote && !is_escaped;
+        is_escaped = quote == '"' && character == '\\' && !is_escaped;
+        is_quote
+    };
+    line.split(is_delimiter).map(move |part| {
+        let start = next_start;
+        next_start += part.len() + 1;
+        (start, part)
     })
 }
 
