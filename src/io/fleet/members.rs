@@ -14,7 +14,7 @@ use base64::engine::general_purpose::STANDARD_NO_PAD;
 use super::clock_report::ClockReport;
 use super::credentials::{Base64Bytes, FleetCredentials, FleetSigner, is_valid_signature};
 use super::gossip::{GossipEntry, MAX_ENTRY_LEN};
-use super::member_state::MemberState;
+use super::member_state::{MemberState, SYNC_KEY};
 
 /// A server's votes expire this long after its last heartbeat.
 pub(crate) const LIVENESS_TIMEOUT: Duration = Duration::from_secs(5);
@@ -115,6 +115,8 @@ pub struct FleetMember {
     generation: u64,
     /// The newest generation whose backlog of values has arrived completely.
     complete_generation: Option<u64>,
+    /// The newest generation that has published a value under [`SYNC_KEY`].
+    sync_generation: Option<u64>,
     /// The highest stamp of any value that was accepted from the server.
     highest_stamp: u64,
     /// The latest run of the server that started behind the logical clock of an earlier run, if any.
@@ -358,12 +360,24 @@ impl MemberTable {
 
     /// Notes that `entry` arrived through gossip rather than by direct push. Gossip delivers a server's
     /// values in write order, so once a heartbeat arrives that way, all earlier values have arrived too.
+    ///
+    /// Discards the server's votes on who generates DNSSEC keys if its current run publishes none. It has
+    /// then been downgraded to a release without such votes, which cannot retract them.
     pub fn track_backlog(&mut self, entry: &GossipEntry) {
-        if entry.key == HEARTBEAT_KEY
-            && let Some(member) = self.0.get_mut(&entry.owner)
-            && member.generation == entry.generation
-        {
-            member.complete_generation = Some(entry.generation);
+        let Some(member) = self.0.get_mut(&entry.owner) else { return };
+        if member.generation != entry.generation {
+            return;
+        }
+        let generation = Some(entry.generation);
+        let part = entry.key.strip_prefix(PART_KEY_PREFIX).and_then(|part| part.split_once('/'));
+        if part.map_or(entry.key.as_str(), |(_, key)| key) == SYNC_KEY {
+            member.sync_generation = generation;
+        } else if entry.key == HEARTBEAT_KEY {
+            // Wait for the second heartbeat, because the votes may directly follow the first.
+            if member.complete_generation == generation && member.sync_generation != generation {
+                member.state.sync = None;
+            }
+            member.complete_generation = generation;
         }
     }
 
@@ -469,6 +483,33 @@ mod tests {
                 assert_eq!(receive(9500, key, &values[key]), (true, report), "no report about the new run");
             }
         }
+    }
+
+    #[test]
+    fn downgraded_server_no_longer_counts_as_a_voter() {
+        let (own, now) = (FleetCredentials::create_fleet("ns1").unwrap(), Instant::now());
+        let other = own.issue_credentials("ns2").unwrap();
+        let (signer, mut members, mut stamp) = (other.signer().unwrap(), MemberTable::default(), 0);
+        let mut is_voter_after = |generation: u64, key: &str| {
+            stamp = generation.max(stamp) + 1;
+            let value = match key {
+                CERTIFICATE_KEY => certificate_base64(&other),
+                SYNC_KEY => sign_value(&signer, key, stamp, "{}"),
+                _ => sign_value(&signer, key, stamp, "0"),
+            };
+            let entry = GossipEntry { owner: "ns2".into(), generation, key: key.to_owned(), value };
+            assert!(members.receive_entry(&own, &entry, 0, now).is_some());
+            members.track_backlog(&entry);
+            members.get("ns2").unwrap().state.sync.is_some()
+        };
+        assert!(!is_voter_after(100, CERTIFICATE_KEY));
+        assert!(is_voter_after(100, SYNC_KEY));
+        for key in [HEARTBEAT_KEY, SYNC_KEY, HEARTBEAT_KEY, HEARTBEAT_KEY] {
+            assert!(is_voter_after(200, key), "a restart with the same release");
+        }
+        assert!(is_voter_after(300, HEARTBEAT_KEY));
+        assert!(!is_voter_after(300, HEARTBEAT_KEY), "a downgrade");
+        assert!(is_voter_after(400, SYNC_KEY), "another upgrade");
     }
 
     #[test]
