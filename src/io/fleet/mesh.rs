@@ -531,3 +531,23 @@ async fn read_frame(reader: &mut (impl AsyncRead + Unpin)) -> std::io::Result<Ve
     reader.read_exact(&mut message).await?;
     Ok(message)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn peer_is_discarded_only_if_its_address_resolves_elsewhere() {
+        let credentials = Arc::new(FleetCredentials::create_fleet("ns1").unwrap());
+        let (mesh, _inbox) = FleetMesh::new(credentials, None, |_: &Arc<str>| {}).unwrap();
+        // Resolving an IP address sends nothing, and nothing connects to it.
+        let address = "127.0.0.1:7946";
+        for (found_at, expected) in [(address, Some("ns2")), ("127.0.0.2:7946", None)] {
+            let peer = DialedPeer { name: "ns2".into(), socket: found_at.parse().unwrap() };
+            lock_ignore_poison(&mesh.dialed).insert(address.to_owned(), Some(peer));
+            mesh.discard_moved_peer(address).await;
+            assert_eq!(mesh.server_at(address).as_deref(), expected);
+            assert!(lock_ignore_poison(&mesh.dialed).contains_key(address), "its dialer still runs");
+        }
+    }
+}
