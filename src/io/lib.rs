@@ -1,9 +1,10 @@
 //! All code that touches sockets, disks and other programs. These modules do not import each other, except
-//! for [`clock`], so each can be read on its own. The exception is [`inventory`], which reuses the HTTP
-//! client of [`notifier`] and the resolver of [`probe`].
+//! for [`clock`] and `detached`, so each can be read on its own. The exception is [`inventory`], which reuses
+//! the HTTP client of [`notifier`] and the resolver of [`probe`].
 
 pub mod admin;
 pub mod clock;
+mod detached;
 pub mod dns_notify;
 pub mod dnstap;
 pub mod fleet;

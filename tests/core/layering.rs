@@ -42,7 +42,7 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
     (
         "io",
         &[
-            &["clock"],
+            &["clock", "detached"],
             &["admin", "dns_notify", "dnstap", "fleet", "git", "load", "logs", "notifier", "probe", "state"],
             &["inventory"],
         ],

@@ -26,6 +26,7 @@ use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 use super::credentials::{Base64Bytes, FleetCredentials, FleetTlsConfig};
 use super::handshakes::PendingHandshakes;
 use super::rpc::RpcDispatcher;
+use crate::detached::detach_blocking;
 use steerdns_core::base::io_error;
 use steerdns_core::base::lock::lock_ignore_poison;
 
@@ -334,7 +335,7 @@ impl FleetMesh {
     async fn discard_moved_peer(&self, address: &str) {
         let peer = lock_ignore_poison(&self.dialed).get(address).cloned().flatten();
         let Some(peer) = peer else { return };
-        if let Ok(Ok(mut sockets)) = timeout(HANDSHAKE_TIMEOUT, lookup_host(address)).await
+        if let Ok(Ok(mut sockets)) = timeout(HANDSHAKE_TIMEOUT, detach_blocking(lookup_host(address))).await
             && !sockets.any(|socket| socket == peer.socket)
         {
             lock_ignore_poison(&self.dialed).insert(address.to_owned(), None);
@@ -345,7 +346,7 @@ impl FleetMesh {
     async fn connect_and_run(self: &Arc<FleetMesh>, address: &str) -> Result<(), String> {
         let handshake = timeout(HANDSHAKE_TIMEOUT, async {
             let mut reason = "the hostname does not resolve to any address".to_owned();
-            for to in lookup_host(address).await.map_err(|error| error.to_string())? {
+            for to in detach_blocking(lookup_host(address)).await.map_err(|error| error.to_string())? {
                 let stream = match TcpStream::connect(to).await {
                     Ok(stream) => stream,
                     Err(error) => {

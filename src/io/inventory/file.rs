@@ -7,6 +7,7 @@ use std::path::Path;
 use tokio::sync::Semaphore;
 
 use super::{MAX_LIST_BYTES, oversized_message};
+use crate::detached::detach_blocking;
 
 /// The maximum number of concurrent reads. A read from a hung file system cannot be canceled, so without a
 /// limit each refresh would block another thread.
@@ -21,11 +22,12 @@ static READ_PERMITS: Semaphore = Semaphore::const_new(MAX_CONCURRENT_READS);
 /// Returns a message if the file is missing, unreadable or larger than [`MAX_LIST_BYTES`].
 pub(super) async fn read_list(path: &Path) -> Result<Vec<u8>, String> {
     let (path, permit) = (path.to_owned(), READ_PERMITS.acquire().await);
-    let read = tokio::task::spawn_blocking(move || {
+    let read = move || {
         let _permit = permit;
         read_regular_file(&path, MAX_LIST_BYTES + 1)
-    });
-    let result = read.await.unwrap_or_else(|error| Err(io::Error::other(error)));
+    };
+    let joined = detach_blocking(async move { tokio::task::spawn_blocking(read).await }).await;
+    let result = joined.unwrap_or_else(|error| Err(io::Error::other(error)));
     let bytes = result.map_err(|error| format!("cannot read the file: {error}"))?;
     if bytes.len() > MAX_LIST_BYTES { Err(oversized_message()) } else { Ok(bytes) }
 }

@@ -20,6 +20,7 @@ use super::redact::SecretRedactor;
 use super::response::{self, MAX_RETRY_AFTER, WebhookResponse};
 use super::{DeliveryError, MAX_RESPONSE_BYTES, tls, with_timeout};
 use crate::clock::unix_now;
+use crate::detached::detach_blocking;
 use steerdns_core::base::io_error;
 use steerdns_core::observability::alert::condition::sanitize_line;
 use steerdns_core::observability::alert::receiver::{ChatPlatform, SecretString, WebhookEndpoint};
@@ -95,7 +96,7 @@ fn build_request(
 
 /// Resolves `host` and connects to the first address that accepts the connection.
 pub(crate) async fn connect_tcp(host: &str, port: u16) -> Result<TcpStream, DeliveryError> {
-    let addresses = lookup_host((host, port)).await;
+    let addresses = detach_blocking(lookup_host((host, port))).await;
     let addresses = addresses.map_err(|error| {
         DeliveryError::Transient(format!("cannot resolve `{host}`: {}", io_error::describe_error(&error)))
     })?;
