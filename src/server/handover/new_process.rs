@@ -190,8 +190,9 @@ fn check_settings(config: &ServerConfig, predecessor: &PredecessorInfo) -> Resul
     added.into_iter().try_for_each(|(address, protocol)| check_bindable(address, protocol, predecessor))
 }
 
-/// Checks that this process can open a newly configured listener on `address`. The port may be in use only by
-/// the old process, `predecessor`, on a wildcard address or where `address` is one.
+/// Checks that this process can open a newly configured listener on `address`. A port that the old process,
+/// `predecessor`, holds on an overlapping wildcard or specific address is rejected too: its socket hides any
+/// conflict with a third process until the old process has stopped, and could then not resume either.
 fn check_bindable(
     address: SocketAddr,
     protocol: ListenerProtocol,
@@ -205,11 +206,12 @@ fn check_bindable(
         old.port() == address.port() && (old.ip().is_unspecified() || address.ip().is_unspecified())
     };
     match trial {
+        Ok(_) => Ok(()),
         Err(error)
-            if error.kind() != io::ErrorKind::AddrInUse || !predecessor.addresses.iter().any(overlaps) =>
+            if error.kind() == io::ErrorKind::AddrInUse && predecessor.addresses.iter().any(overlaps) =>
         {
-            Err(format_bind_error(address, &error))
+            Err(format!("`{address}` overlaps an address that is already open; restart the server instead"))
         }
-        _ => Ok(()),
+        Err(error) => Err(format_bind_error(address, &error)),
     }
 }

@@ -214,7 +214,11 @@ fn old_process_keeps_serving_if_the_new_one_cannot_start() {
     fixture.write_file("steerdns.toml", &config.replace(&old_address, &taken_address.to_string()));
     assert!(fail_to_replace(&server, &[], 1).contains("address already in use"));
 
-    assert_eq!(audited_results(&server), [false; 5]);
+    let wildcard = format!("0.0.0.0:{}", server.addresses[0].port());
+    fixture.write_file("steerdns.toml", &config.replace(&server.addresses[0].to_string(), &wildcard));
+    assert!(fail_to_replace(&server, &[], 1).contains("overlaps an address"));
+
+    assert_eq!(audited_results(&server), [false; 6]);
     assert!(add_name(&server, "afterward"));
     assert_eq!(server.stop().code(), Some(0));
 }
