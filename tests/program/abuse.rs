@@ -174,10 +174,11 @@ fn messages_with_many_options_or_records_do_not_leak_memory() {
             (0..packets.len()).for_each(|_| _ = socket.recv(&mut [0; 2048]).unwrap());
         }
     };
-    let mut stream = connect_from([127, 0, 0, 2], process.addresses[0]);
-    let mut measure_round = || {
+    let measure_round = || {
         let before = resident_memory_kib(&process);
         flood(6000);
+        // On a busy machine, an earlier connection would reach its idle timeout during the flood.
+        let mut stream = connect_from([127, 0, 0, 2], process.addresses[0]);
         (0..500)
             .for_each(|_| assert_eq!(exchange_tcp(&mut stream, &with_txt_records(300)).unwrap()[3] & 15, 1));
         resident_memory_kib(&process).saturating_sub(before)

@@ -33,8 +33,10 @@ fn is_secret_path_in_table(table: &'static TableSchema, path: &[&str]) -> bool {
     match keys.peek() {
         Some(_) => keys.any(|key| is_secret_path_in_value(&key.value_type, rest)),
         None => {
-            is_secret_key(name) == Some(true)
-                || table.all_keys().any(|key| has_nested_secrets(&key.value_type))
+            // Most of a cluster's keys are public, so its inventory does not hide a typo such as `plase`.
+            let mut keys = table.all_keys().filter(|key| key.name != "inventory");
+            path.iter().any(|name| is_secret_key(name) == Some(true))
+                || keys.any(|key| has_nested_secrets(&key.value_type))
         }
     }
 }

@@ -668,12 +668,11 @@ static GIT: TableSchema = TableSchema::new(&[
 ]);
 
 static FLEET: TableSchema = TableSchema::new(&[
-    required_key_unless(
+    required_key(
         "name",
-        &["ca_key_file"],
         Text("DNS label", "ns1"),
         "Name of this nameserver in the fleet. The name must match the one in its fleet certificate. With \
-         `ca_key_file`, the default is the first label of the hostname.",
+         `ca_key_file`, `{hostname}` stands for the first label of the hostname.",
     ),
     optional_key(
         "ca_key_file",

@@ -12,6 +12,9 @@ use crate::text::values::parse_listen_address;
 use crate::text::wording::{format_value, invalid_key_reason};
 use steerdns_core::topology::geo::location::GeoPoint;
 
+/// The value of `name` that stands for the first label of the machine's hostname.
+const HOSTNAME_PLACEHOLDER: &str = "{hostname}";
+
 /// This server's identity in the fleet, and how it reaches its peers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FleetConfig {
@@ -62,7 +65,9 @@ pub(super) fn parse_fleet(
 ) -> SpannedValue<FleetConfig> {
     let span = table.span().clone();
     let ca_key = table.take("ca_key_file");
-    let name = if ca_key.is_some() { table.take("name") } else { table.take_required("name", diagnostics) };
+    let name = table.take_required("name", diagnostics);
+    // A certificate from `fleet join` has a fixed name, so only a server with the CA key can follow its hostname.
+    let name = name.filter(|value| ca_key.is_none() || value.as_str() != Some(HOSTNAME_PLACEHOLDER));
     let name = name.and_then(|value| value.parse_label(diagnostics)).map(|name| name.value);
     let ca_key_file = ca_key.as_ref().and_then(|value| value.parse_path(diagnostics)).map(|path| path.value);
     let region =

@@ -68,7 +68,7 @@ fn issue_own_credentials(
     ca_key_file: &Path,
 ) -> Result<FleetCredentials, String> {
     if let Some(problem) = invalid_key_reason(name) {
-        return Err(format!("the hostname `{name}` {problem}; set `name` in `[fleet]`"));
+        return Err(format!("the hostname `{name}` {problem}; set `name` in `[fleet]` to a DNS label"));
     }
     let path = ca_key_file.display();
     let pem = read_file(ca_key_file).map_err(|error| format!("cannot read the CA key `{path}`: {error}"))?;

@@ -229,7 +229,7 @@ fn joins_leaves_and_problems_are_reported_and_reloads_are_followed() {
     assert_eq!(fetch_status(&server)["inventories"], json!([]));
 
     fixture.write_file("sin.json", &target_groups(&node_addresses(1..=3)));
-    write_inventory_clusters(&fixture, "file = \"sin.json\"", nodes.port);
+    write_inventory_clusters(&fixture, "file = \"../sin.json\"", nodes.port);
     server.cli_stdout(&["reload", "--accept-losses"]);
     wait_for_nodes_up(&server, 3);
 
@@ -250,7 +250,7 @@ fn joins_leaves_and_problems_are_reported_and_reloads_are_followed() {
     });
 
     fixture.write_file("other.yaml", "- targets: [127.0.1.1, 127.0.1.2, 127.0.1.3]\n");
-    write_inventory_clusters(&fixture, "file = \"other.yaml\"", nodes.port);
+    write_inventory_clusters(&fixture, "file = \"../other.yaml\"", nodes.port);
     server.cli_stdout(&["reload", "--accept-losses"]);
     wait_for_members(&server, [3, 0, 0]);
     wait_for_inventory_alert(&server, false);
@@ -269,7 +269,7 @@ fn stored_nodes_serve_offline_commands_backups_and_restarts() {
     let (fixture, nodes) = (alerting_fixture(""), MockNodes::reserve());
     nodes.boot(&node_addresses(7..=7));
     fixture.write_file("sin.json", &target_groups(&node_addresses(7..=7)));
-    write_inventory_clusters(&fixture, "file = \"sin.json\"", nodes.port);
+    write_inventory_clusters(&fixture, "file = \"../sin.json\"", nodes.port);
     let config = fixture.config_path().display().to_string();
     let explain = ["explain", "play.live.example.com", "--client", SINGAPORE, "--offline"];
     let commands: [&[&str]; 4] = [&["check"], &explain, &["drill", "--kill", "sin"], &["diff", &config]];
@@ -315,7 +315,7 @@ fn zone_transfer_omits_a_booting_node_while_its_service_is_down() {
     let (listed, frankfurt) = (node_addresses(1..=2), FRANKFURT_NODE.parse::<IpAddr>().unwrap());
     nodes.boot(&listed[..1]);
     fixture.write_file("sin.json", &target_groups(&listed));
-    write_inventory_clusters(&fixture, "file = \"sin.json\"", nodes.port);
+    write_inventory_clusters(&fixture, "file = \"../sin.json\"", nodes.port);
     let strict = "[service.strict]\nclusters = [\"sin\"]\ncheck = \"edge\"\nall_down = \"servfail\"\n";
     fixture
         .write_file("zones/live.example.com.toml", &format!("export = \"health\"\n{SERVICES_TOML}{strict}"));
@@ -344,7 +344,7 @@ fn booting_node_is_shown_as_starting_and_not_counted_as_down() {
     let (fixture, nodes) = (alerting_fixture(""), MockNodes::reserve());
     nodes.boot(&node_addresses(1..=1));
     fixture.write_file("sin.json", &target_groups(&node_addresses(1..=2)));
-    write_inventory_clusters(&fixture, "file = \"sin.json\"", nodes.port);
+    write_inventory_clusters(&fixture, "file = \"../sin.json\"", nodes.port);
     let server = fixture.start_warm_server();
     wait_for_nodes_up(&server, 1);
     for command in ["status", "nodes"] {
