@@ -218,7 +218,7 @@ fn answers_that_zone_transfers_use_during_an_outage_omit_booting_nodes() {
 }
 
 #[test]
-fn listing_booting_nodes_at_startup_does_not_end_an_outage() {
+fn listing_booting_nodes_at_startup_reports_no_outage() {
     let mut files = config_files("");
     files.append("zones/x.test.toml", "[service.local]\nclusters = [\"sin\"]\n");
     let mut sim = SimServer::start(&files).unwrap();
@@ -227,9 +227,9 @@ fn listing_booting_nodes_at_startup_does_not_end_an_outage() {
     };
     let targets = list_two_nodes(&mut sim);
     assert!(sim.snapshot.is_warming_up);
-    assert_eq!(outage_events(&sim), [true]);
+    assert!(outage_events(&sim).is_empty());
     sim.bring_up(&targets[0]);
-    assert_eq!(outage_events(&sim), [true, false]);
+    assert!(outage_events(&sim).is_empty());
 }
 
 #[test]

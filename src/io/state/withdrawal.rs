@@ -4,7 +4,7 @@ use std::io;
 use std::path::Path;
 
 use super::{read_json, write_json};
-use steerdns_core::observability::status::Withdrawal;
+use steerdns_core::observability::alert::withdrawal::Withdrawal;
 
 /// The file that stores whether an operator has withdrawn this nameserver.
 pub const WITHDRAWAL_FILE: &str = "withdrawal.json";

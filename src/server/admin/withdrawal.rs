@@ -8,7 +8,7 @@ use crate::context::ServerContext;
 use crate::publishing::requests::shutting_down;
 use crate::traffic::overrides::sanitize_line;
 use steerdns_core::observability::alert::message::format_rfc3339;
-use steerdns_core::observability::status::Withdrawal;
+use steerdns_core::observability::alert::withdrawal::Withdrawal;
 use steerdns_io::admin::backend::AuditContext;
 use steerdns_io::admin::error::AdminError;
 use steerdns_io::admin::requests::WithdrawalRequest;

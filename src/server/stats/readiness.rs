@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use steerdns_core::authority::snapshot::Snapshot;
 use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::base::metrics::{Exposition, MetricKind};
-use steerdns_core::observability::status::Withdrawal;
+use steerdns_core::observability::alert::withdrawal::Withdrawal;
 use steerdns_io::state;
 
 /// The causes for which `/readyz` fails after startup.

@@ -1,13 +1,25 @@
-//! The alert for a `steerdns withdraw` that may have been forgotten.
+//! The record of a `steerdns withdraw`, and the alert for one that may have been forgotten.
 
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
+
 use super::condition::{AlertCondition, AlertKind, sanitize_line};
 use super::message::parse_rfc3339;
-use crate::observability::status::Withdrawal;
 
 /// How long a nameserver can be withdrawn without an alert. Most maintenance ends sooner.
 const MAINTENANCE_WINDOW: Duration = Duration::from_secs(4 * 3600);
+
+/// An operator's request that routers and load balancers stop sending queries to this nameserver.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Withdrawal {
+    /// When the nameserver was withdrawn (RFC 3339).
+    pub since: String,
+    /// The operator's name.
+    pub who: String,
+    /// The operator's reason.
+    pub why: String,
+}
 
 /// Returns a condition if `withdrawal`, an operator's request that routers and load balancers send no queries
 /// to this nameserver, has lasted longer than typical maintenance. `now` is Unix time.

@@ -1,19 +1,7 @@
 //! The parts of the server status that say why `/readyz` fails.
 
-use serde::{Deserialize, Serialize};
-
 use super::ServerStatus;
-
-/// An operator's request that routers and load balancers stop sending queries to this nameserver.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Withdrawal {
-    /// When the nameserver was withdrawn (RFC 3339).
-    pub since: String,
-    /// The operator's name.
-    pub who: String,
-    /// The operator's reason.
-    pub why: String,
-}
+use crate::observability::alert::withdrawal::Withdrawal;
 
 impl ServerStatus {
     /// Returns a line that says why `/readyz` fails, if the server is shutting down or an operator has
