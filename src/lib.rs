@@ -24,7 +24,7 @@
 //! | `core/health` | health check settings, probe scheduling, up/down state machines, quorum, overrides |
 //! | `core/steering` | routing policies: ranks the clusters for a client by distance, latency and load |
 //! | `core/authority` | `Plan`, `Snapshot` and `Publisher`; query answering, zone transfers, UPDATE, impact analysis |
-//! | `core/observability` | alerts, eviction, status, `explain`, expectations, history and incident reports |
+//! | `core/observability` | alerts, eviction, status, `explain`, expectations, time series, traffic shares, history and incident reports |
 //! | `config` | parses and validates TOML and zone files; imports from other nameservers |
 //! | `net` | DNS transports: UDP, XDP, TCP, TLS, HTTPS and QUIC |
 //! | `io` | all other I/O: probes, file loading, the state directory, the admin API and dashboard, notifications, fleet gossip, Git, logs |
@@ -75,6 +75,7 @@
 //! - **Inventory**: `server/inventory` fetches a cluster's list of nodes, and the publisher applies it
 //!   without a reload.
 //! - **Latency and load**: `server/traffic/balancer` reranks the clusters once a second.
+//! - **Graphs and traffic shares**: `server/series` samples the query and probe counters once a second.
 //!
 //! # Invariants
 //!

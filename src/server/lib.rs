@@ -27,6 +27,7 @@
 //! | `inventory` | fetches the lists of nodes from the clusters' inventories |
 //! | `admin` | the admin listener, the control socket, the audit log, withdrawals, and the world map |
 //! | `history` | records outages, traffic moves, changes and notifications in the state directory, for reports |
+//! | `series` | samples the counters for the dashboard's graphs and the clusters' shares of traffic |
 //! | `stats` | counters and measurements for `/metrics` and `/status`, and the state of `/readyz` |
 //! | `backup` | saves the configuration and state to an archive, and restores them |
 //! | `state_writer`, `write_permit` | write the state directory, and release it to another process |
@@ -51,6 +52,7 @@ mod lifecycle;
 pub mod listeners;
 pub mod process;
 mod publishing;
+mod series;
 mod start;
 mod state_writer;
 pub mod stats;

@@ -36,8 +36,8 @@ pub struct Server {
     /// Runs only probes.
     pub(crate) probe_runtime: Runtime,
     pub(crate) publisher_thread: JoinHandle<()>,
-    /// Tasks awaited on shutdown: alerting and balancing, which persist their state, and the admin listener
-    /// and control socket, which send their last responses.
+    /// Tasks awaited on shutdown: alerting, balancing and the time series, which persist their state, and the
+    /// admin listener and control socket, which send their last responses.
     pub(crate) tasks: Vec<tokio::task::JoinHandle<()>>,
     /// Closed once the git sync thread has exited.
     pub(crate) git_sync_done: std_mpsc::Receiver<()>,

@@ -59,6 +59,7 @@ use crate::process::threads::{
 use crate::publishing::PublishingTask;
 use crate::publishing::handle::ServerHandle;
 use crate::publishing::requests::{OperatorConfirmation, PublisherSender};
+use crate::series::record_series;
 use crate::state_writer::StateWriter;
 use crate::stats::ServerStats;
 use crate::traffic::balancer;
@@ -322,6 +323,7 @@ pub(crate) fn start_in_mode(
         context: context.clone(),
     };
     let publisher_thread = spawn_dedicated_task("publisher", publishing_task.run(changes))?;
+    let series_task = control.spawn(record_series(context.clone()));
     Ok(Server {
         addresses,
         admin_address,
@@ -331,7 +333,10 @@ pub(crate) fn start_in_mode(
         runtime: control,
         probe_runtime,
         publisher_thread,
-        tasks: [alerting_task, balancer_task, control_task].into_iter().chain(admin_task).collect(),
+        tasks: [alerting_task, balancer_task, series_task, control_task]
+            .into_iter()
+            .chain(admin_task)
+            .collect(),
         git_sync_done,
         heartbeat: heartbeat_rx,
         config_rx,

@@ -28,11 +28,13 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
             &["authority::answer", "authority::impact", "authority::rerank"],
             &["authority::content_steering", "authority::export", "authority::publisher"],
             &["authority::update"],
+            &["observability::shares"],
             &["observability::alert", "observability::explain"],
             &[
                 "observability::eviction",
                 "observability::expectation",
                 "observability::history",
+                "observability::series",
                 "observability::status",
                 "observability::why_txt",
             ],

@@ -68,6 +68,7 @@ mod scenarios;
 mod scheduled_overrides;
 mod secondaries;
 mod segment_mismatch;
+mod series;
 mod short_ttl;
 mod spread_answers;
 mod starting_nodes;

@@ -45,6 +45,7 @@ mod rejected_updates;
 mod reload;
 mod restarts;
 mod segment_mismatch;
+mod series;
 mod startup;
 mod status;
 mod systemd;

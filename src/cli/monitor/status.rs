@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use serde_json::json;
 
 use crate::cli::support::control_client::ControlClient;
-use crate::cli::support::table::{format_table, is_color_enabled};
+use crate::cli::support::table::{format_age, format_table, is_color_enabled};
 use crate::cli::{control::fleet, control::overrides, monitor::status_text, print_stdout, report_failure};
 use steerdns_core::observability::status::{self, NodeStateCounts};
 
@@ -55,8 +55,8 @@ impl StatusArgs {
     }
 }
 
-/// Formats the text output of `steerdns status`: a summary, then tables of problems, affected nodes, health
-/// overrides, video player statistics, inventories and clusters. Omits empty tables.
+/// Formats the text output of `steerdns status`: a summary, then tables of problems, affected nodes,
+/// failovers, health overrides, video player statistics, inventories and clusters. Omits empty tables.
 fn format_status(status: &status::ServerStatus, use_color: bool) -> String {
     let mut out = format!("{}\n{}\n", status.one_line_summary(), status_text::format_server_line(status));
     if let Some(line) = status.describe_unreadiness() {
@@ -71,12 +71,14 @@ fn format_status(status: &status::ServerStatus, use_color: bool) -> String {
     let clusters = status.clusters.iter().map(|cluster| {
         let NodeStateCounts { up, total: all, other_states: rest } = cluster.count_nodes();
         let region = cluster.region.as_deref().unwrap_or_default().to_owned();
-        vec![cluster.cluster.to_string(), region, format!("{up}/{all} up"), rest]
+        let share = cluster.share.map(|share| share.to_string()).unwrap_or_default();
+        vec![cluster.cluster.to_string(), region, format!("{up}/{all} up"), share, rest]
     });
     let overrides = status.overrides.iter().map(|entry| vec![overrides::format_override(&json!(entry))]);
     for (title, rows) in [
         ("problems", status_text::problem_rows(status)),
         ("nodes with problems or overrides", status_text::problem_node_rows(status)),
+        ("clusters out of rotation", status_text::failover_rows(status)),
         ("overrides", overrides.collect()),
         ("player throughput", status_text::player_rows(status)),
         ("inventories", status_text::inventory_rows(status)),
@@ -86,6 +88,10 @@ fn format_status(status: &status::ServerStatus, use_color: bool) -> String {
             out += &format!("\n{title}\n");
             out.extend(format_table(&rows, use_color).iter().map(|line| format!("  {line}\n")));
         }
+    }
+    if let Some(window) = status.share_window {
+        let (queries, period) = (window.queries, format_age(window.seconds.max(1)));
+        out += &format!("  shares are based on {queries} queries to this nameserver in the last {period}\n");
     }
     out
 }

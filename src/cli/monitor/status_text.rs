@@ -71,6 +71,19 @@ pub(crate) fn inventory_rows(status: &ServerStatus) -> Vec<Vec<String>> {
     truncate_rows(status.inventories.iter().map(row).collect(), "steerdns status --format json")
 }
 
+/// Returns a table row for each cluster that is out of rotation: its name, the share of traffic that it had,
+/// and where that traffic went. The cluster that had the most comes first.
+pub(crate) fn failover_rows(status: &ServerStatus) -> Vec<Vec<String>> {
+    let clusters = status.clusters.iter();
+    let mut failovers: Vec<_> =
+        clusters.filter_map(|cluster| Some((&cluster.cluster, cluster.failover.as_ref()?))).collect();
+    failovers.sort_by(|(_, a), (_, b)| b.before.fraction.total_cmp(&a.before.fraction));
+    let rows = failovers.into_iter().map(|(cluster, failover)| {
+        vec![cluster.to_string(), format!("had {}", failover.before), failover.describe_destinations()]
+    });
+    truncate_rows(rows.collect(), "steerdns status --format json")
+}
+
 /// Formats the server's version and uptime, and the age of its configuration.
 pub(crate) fn format_server_line(status: &ServerStatus) -> String {
     let ServerStatus { version, uptime_s: uptime_secs, loaded_s_ago, .. } = status;

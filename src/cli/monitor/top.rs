@@ -153,7 +153,8 @@ fn render_frame(first: &StatusSample, last: &StatusSample, use_color: bool) -> V
         now.saturating_sub(then) as f64
     };
     let total: f64 = now.keys().map(|key| steered(key)).sum();
-    let header = ["cluster", "region", "answers/s", "share", "nodes", "load", ""].map(str::to_owned).to_vec();
+    let header =
+        ["cluster", "region", "answers/s", "query share", "nodes", "load", ""].map(str::to_owned).to_vec();
     let clusters = status.clusters.iter().map(|cluster| {
         let (key, NodeStateCounts { up, total: nodes, other_states: rest }) =
             (&*cluster.cluster, cluster.count_nodes());
@@ -162,7 +163,7 @@ fn render_frame(first: &StatusSample, last: &StatusSample, use_color: bool) -> V
             key.to_owned(),
             cluster.region.as_deref().unwrap_or_default().to_owned(),
             format!("{:9.0}", steered(key) / seconds),
-            format!("{share:4.0}%"),
+            format!("{share:10.0}%"),
             format!("{up}/{nodes} up"),
             if matches!(cluster.effective_state(), DisplayState::Down | DisplayState::Starting) {
                 "   –".into()

@@ -147,6 +147,11 @@ impl Histogram {
         self.sum_ns.add(u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX));
     }
 
+    /// Returns the number of recorded durations.
+    pub(crate) fn observation_count(&self) -> u64 {
+        self.buckets.iter().map(Counter::count).sum()
+    }
+
     /// Returns the sum of all recorded durations.
     pub(crate) fn sum(&self) -> Duration {
         Duration::from_nanos(self.sum_ns.count())

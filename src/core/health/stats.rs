@@ -146,6 +146,14 @@ impl HealthStats {
         }
     }
 
+    /// Returns the number and the total duration of the successful probes since startup, by cluster name.
+    pub(crate) fn probe_durations(&self) -> HashMap<Arc<str>, (u64, Duration)> {
+        let clusters = lock_ignore_poison(&self.clusters).clone();
+        let totals =
+            |metrics: &ClusterProbeMetrics| (metrics.durations.observation_count(), metrics.durations.sum());
+        clusters.into_iter().map(|(cluster, metrics)| (cluster, totals(&metrics))).collect()
+    }
+
     /// Writes the health probe metrics, such as probe counts and durations by cluster, in the Prometheus text
     /// format.
     pub fn write_metrics(&self, exposition: &mut Exposition) {

@@ -22,6 +22,7 @@ pub use self::drain_tracker::{DrainInputs, DrainTracker, SteeringDrainTiming};
 pub use self::inventory::InventoryStatus;
 pub use self::readiness::Withdrawal;
 use crate::observability::alert::summary::{ActiveProblem, ProblemSummary};
+use crate::observability::shares::QueryShareWindow;
 
 /// A string from a fixed set of values.
 pub type StatusKeyword = Cow<'static, str>;
@@ -66,6 +67,9 @@ pub struct ServerStatus {
     pub answered: u64,
     /// Steered answers by cluster and reason.
     pub answers_by_cluster: Vec<ClusterAnswerCount>,
+    /// The period that the clusters' shares of queries cover; `None` if there are too few queries, so that
+    /// their shares are of address space.
+    pub share_window: Option<QueryShareWindow>,
     /// Recent reports from players; `None` without `[https]`.
     pub players: Option<Vec<PlayerReportStatus>>,
     /// The zones.

@@ -17,6 +17,7 @@ use steerdns_core::base::metrics::Exposition;
 use steerdns_core::observability::alert::message::format_rfc3339;
 use steerdns_core::observability::explain::AnswerExplanation;
 use steerdns_core::observability::history::entry::HistoryPage;
+use steerdns_core::observability::series::view::{SeriesRequest, SeriesView};
 use steerdns_core::observability::status::{OverrideStatus, ServerStatus, TargetStatus};
 
 /// The backend that the admin listener and the control socket share.
@@ -60,6 +61,10 @@ pub trait AdminBackend: Send + Sync {
 
     /// Computes the world map of which cluster serves which locations. May be slow, and reads the disk.
     fn routing_map(&self, request: &MapRequest) -> Result<CoverageMap, AdminError>;
+
+    /// Returns the recorded traffic and health for the period and clusters that `request` selects. Fails if it
+    /// names a cluster that is not configured and has no data.
+    fn series(&self, request: &SeriesRequest) -> Result<SeriesView, AdminError>;
 
     /// Returns the dynamic records that match `query`. There may be hundreds of thousands.
     fn dynamic_records(&self, query: &RecordQuery) -> Result<Vec<ListedRecord>, AdminError>;

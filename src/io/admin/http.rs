@@ -91,6 +91,8 @@ mod tests {
     use steerdns_core::dns::wire::digest::HashedToken;
     use steerdns_core::observability::explain::AnswerExplanation;
     use steerdns_core::observability::history::entry::HistoryPage;
+    use steerdns_core::observability::series::store::SeriesStore;
+    use steerdns_core::observability::series::view::{SeriesRequest, SeriesView};
     use steerdns_core::observability::status::{OverrideStatus, ServerStatus, TargetStatus};
 
     /// An admin listener running on the test's runtime.
@@ -165,6 +167,10 @@ mod tests {
 
         fn routing_map(&self, _: &MapRequest) -> Result<CoverageMap, AdminError> {
             Err(AdminError::not_found("no map"))
+        }
+
+        fn series(&self, request: &SeriesRequest) -> Result<SeriesView, AdminError> {
+            Ok(SeriesView::new(&SeriesStore::default(), request, Duration::from_secs(1_800_000_000)))
         }
 
         fn dynamic_records(&self, _: &RecordQuery) -> Result<Vec<ListedRecord>, AdminError> {
@@ -243,6 +249,15 @@ mod tests {
         assert!(status.contains("content-type: application/json\r\n"), "{status}");
         assert!(status.contains("\"version\":\"steerdns 1\""), "{status}");
         assert!(fetch(&admin, "GET /healthz").await.ends_with("\r\n\r\nok\n"));
+    }
+
+    #[tokio::test]
+    async fn series_default_to_the_last_hour_and_reject_an_unknown_range() {
+        let admin = start_listener().await;
+        assert!(fetch(&admin, "GET /series").await.contains("\"range\":\"hour\""));
+        assert!(fetch(&admin, "GET /series?range=week").await.contains("\"step_s\":1800"));
+        let response = fetch(&admin, "GET /series?range=month").await;
+        assert!(response.starts_with("HTTP/1.1 422 ") && response.contains("found `month`"), "{response}");
     }
 
     #[tokio::test]

@@ -22,6 +22,7 @@ pub mod path_baselines;
 mod quarantine;
 mod removal_baseline;
 mod serials;
+mod series;
 mod verdicts;
 mod withdrawal;
 
@@ -69,6 +70,7 @@ pub use removal_baseline::{
     REMOVAL_BASELINE_FILE, StoredRemovalBaseline, read_removal_baseline, write_removal_baseline,
 };
 pub use serials::{SERIALS_FILE, read_serials, write_serials};
+pub use series::{SERIES_FILE, SeriesFile};
 pub use verdicts::{VERDICTS_FILE, read_verdicts, write_verdicts};
 pub use withdrawal::{WITHDRAWAL_FILE, read_withdrawal, write_withdrawal};
 

@@ -25,6 +25,7 @@ use steerdns_core::base::metrics::Exposition;
 use steerdns_core::health::overrides::NodeSelector;
 use steerdns_core::observability::explain::AnswerExplanation;
 use steerdns_core::observability::history::entry::HistoryPage;
+use steerdns_core::observability::series::view::{SeriesRequest, SeriesView};
 use steerdns_core::observability::status::{OverrideStatus, ServerStatus, TargetStatus};
 use steerdns_core::steering::balance::input::UTILIZATION_MAX;
 use steerdns_core::topology::cluster::{Cluster, Inventory, Node};
@@ -39,6 +40,7 @@ use steerdns_io::admin::responses::{
     ChangeOutcome, ChangeResponse, DrillStatus, ListedRecord, ReplaceStatus,
 };
 use steerdns_io::admin::token_auth::TokenAuthenticator;
+use steerdns_io::clock::unix_now;
 
 /// Connects the admin routes to the server's components.
 pub(crate) struct ServerBackend {
@@ -190,6 +192,19 @@ impl AdminBackend for ServerBackend {
     /// Computes the world map that shows which cluster serves each client location.
     fn routing_map(&self, request: &MapRequest) -> Result<CoverageMap, AdminError> {
         self.world_map.build_map(request)
+    }
+
+    /// Returns the recorded traffic and health for the period and clusters that `request` selects.
+    fn series(&self, request: &SeriesRequest) -> Result<SeriesView, AdminError> {
+        let view = SeriesView::new(&self.context.stats.series(), request, unix_now());
+        let is_configured =
+            |name: &str| self.context.snapshot_cell.load().plan.inventory.find_id(name).is_some();
+        match request.cluster.as_deref() {
+            Some(name) if view.clusters.is_empty() && !is_configured(name) => {
+                Err(AdminError::not_found(format!("unknown cluster `{name}`")))
+            }
+            _ => Ok(view),
+        }
     }
 
     /// Returns the records added at run time, such as by DNS UPDATE, that match `query`.

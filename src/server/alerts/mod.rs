@@ -56,6 +56,7 @@ use steerdns_core::observability::alert::secondaries::{
 use steerdns_core::observability::alert::signing::signing_conditions;
 use steerdns_core::observability::alert::slow_path::SlowPathMonitor;
 use steerdns_core::observability::alert::timing::AlertTiming;
+use steerdns_core::observability::alert::traffic_share::add_traffic_shares;
 use steerdns_core::observability::alert::unlocated::UnlocatedMonitor;
 use steerdns_core::observability::eviction::hook::EvictionHook;
 use steerdns_io::admin::events::EventKind;
@@ -249,7 +250,9 @@ async fn run_alerting(
             current_alerts.set_external_conditions(server_wide.clone());
             if let Some(conditions) = conditions {
                 let terms = expiry_conditions(&snapshot, Instant::now(), now);
-                manager.update_conditions([conditions, &terms, &server_wide].concat(), now);
+                let mut active = [conditions, &terms, &server_wide].concat();
+                add_traffic_shares(&mut active, &snapshot, &stats.cluster_shares());
+                manager.update_conditions(active, now);
             }
             let due = manager.tick(now);
             due.iter().for_each(|notification| log_notification(notification, &stats));

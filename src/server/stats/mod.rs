@@ -6,6 +6,7 @@ pub(crate) mod inventories;
 pub(crate) mod listeners;
 mod metrics;
 pub(crate) mod readiness;
+mod series;
 pub(crate) mod status;
 pub(crate) mod udp;
 pub(crate) mod updates;
@@ -50,6 +51,7 @@ use steerdns_core::observability::alert::git_sync::GitSyncState;
 use steerdns_core::observability::alert::segment_mismatch::SegmentMismatches;
 use steerdns_core::observability::alert::signing::SigningFault;
 use steerdns_core::observability::alert::unlocated::AnswerCounts;
+use steerdns_core::observability::series::store::SeriesStore;
 use steerdns_core::observability::status::{DrainTracker, SteeringDrainTiming};
 use steerdns_core::steering::rerank::RankAdjustments;
 use steerdns_core::steering::service::ServiceId;
@@ -121,6 +123,8 @@ pub struct ServerStats {
     evictions: EvictionStats,
     /// The fetches from the clusters' inventories.
     inventories: InventoryStats,
+    /// The time series behind the dashboard's graphs.
+    series: Mutex<SeriesStore>,
     /// The latest events.
     events: Arc<EventLog>,
     /// dnstap message counters. Only one thread writes this field and the next one.
@@ -186,6 +190,7 @@ impl ServerStats {
             readiness: ReadinessState::default(),
             evictions: EvictionStats::default(),
             inventories: InventoryStats::default(),
+            series: Mutex::default(),
             events: Arc::default(),
             dnstap: Arc::default(),
             query_log: Default::default(),

@@ -24,6 +24,7 @@ use steerdns_core::observability::alert::notification::Alert;
 use steerdns_core::observability::alert::segment_mismatch::SegmentMismatches;
 use steerdns_core::observability::alert::summary::ActiveProblem;
 use steerdns_core::observability::alert::viewer_impact::ViewerImpactAnalyzer;
+use steerdns_core::observability::shares::ClusterShares;
 use steerdns_core::observability::status::{self, ServerStatus};
 use steerdns_core::steering::service::ServiceId;
 use steerdns_core::topology::cluster::{Cluster, IpFamily, Node};
@@ -37,6 +38,7 @@ impl ServerStats {
         let totals = QueryTotals::new(&lock_ignore_poison(&self.query_counters));
         let answer_labels = lock_ignore_poison(&self.answer_labels).clone();
         let probe_lag = self.probe_lag(now);
+        let shares = self.cluster_shares();
         let served = ViewerImpactAnalyzer::new(snapshot);
         let alert = |(alert, stage): (Alert, AlertStage)| {
             ActiveProblem::from_alert(&alert, stage, served.condition_impact(&alert.identity))
@@ -76,13 +78,14 @@ impl ServerStats {
                     answers,
                 })
                 .collect(),
+            share_window: shares.window,
             players: self
                 .encrypted
                 .get()
                 .map(|encrypted| encrypted.player_status(self.to_unix_time(now).as_secs())),
             zones: zone_statuses(snapshot),
             services: service_statuses(snapshot),
-            clusters: self.cluster_statuses(snapshot, now),
+            clusters: self.cluster_statuses(snapshot, &shares, now),
             capacity_short: snapshot.rank_adjustments.shortage,
             overrides: self.override_statuses(snapshot, now),
             restart_required: self.listeners.pending_restart(),
@@ -93,9 +96,14 @@ impl ServerStats {
         }
     }
 
-    /// Returns the `/status` entry of each cluster. Omits the load balancer's results if they were computed
-    /// for a configuration other than the one in `snapshot`.
-    fn cluster_statuses(&self, snapshot: &Snapshot, now: Instant) -> Vec<status::ClusterStatus> {
+    /// Returns the `/status` entry of each cluster, with its part of the traffic `shares`. Omits the load
+    /// balancer's results if they were computed for a configuration other than the one in `snapshot`.
+    fn cluster_statuses(
+        &self,
+        snapshot: &Snapshot,
+        shares: &ClusterShares,
+        now: Instant,
+    ) -> Vec<status::ClusterStatus> {
         let balance = lock_ignore_poison(&self.balance).clone();
         let balance = balance.as_ref().filter(|balance| Arc::ptr_eq(&balance.plan, &snapshot.plan));
         let mismatches = self.segment_mismatches(snapshot, now);
@@ -130,6 +138,8 @@ impl ServerStats {
                         why: share.role.name().into(),
                     },
                 ),
+                share: shares.current.get(&cluster.key).copied(),
+                failover: shares.failovers.get(&cluster.key).cloned(),
                 state: DisplayState::from_node_states(&nodes.states),
                 used: nodes.is_used,
                 nodes: cluster

@@ -337,8 +337,9 @@ fn describe_traffic_shift(before: &Snapshot, after: &Snapshot) -> String {
         format!("{}{details}", inventory.cluster(destination.cluster).key)
     };
     let format_list = |destinations: &[ClusterEstimate], has_share: bool| {
-        let share =
-            |destination: &ClusterEstimate| has_share.then(|| format!("{:.0}%", destination.share * 100.0));
+        let share = |destination: &ClusterEstimate| {
+            has_share.then(|| format!("{:.0}% by address space", destination.share * 100.0))
+        };
         let mut entries: Vec<String> = destinations
             .iter()
             .take(MAX_LISTED_CLUSTERS)

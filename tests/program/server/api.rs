@@ -78,6 +78,7 @@ fn every_route_matches_the_openapi_document_and_changes_require_a_token() {
         ("get /status", "", "", 200),
         ("get /plan", "", "", 200),
         ("get /map", "", "", 200),
+        ("get /series", "?range=day", "", 200),
         ("delete /overrides", "?target=sin%2Fsin-1&who=bob", "", 200),
         ("post /challenges", "", r#"{"name": "play.live.example.com", "text": "proof"}"#, 200),
         ("get /records", "", "", 200),

@@ -11,6 +11,7 @@ use std::time::SystemTime;
 
 use serde_json::Value;
 
+use super::series::has_recorded;
 use crate::support::dns_client::TestQuery;
 use crate::support::fixture::{
     SERVER_TOML, SINGAPORE, ServerFixture, ZONE_TEXT, fetch_verdicts, resolve_play, wait_for_verdict,
@@ -159,6 +160,9 @@ fn handover_loses_no_query_and_no_confirmed_change() {
     let mut server = start_server(&fixture, &[]);
     fixture.backends[2].close();
     wait_for_verdict(&server, "fra-1", "down");
+    for _ in 0..20 {
+        server.query(&TestQuery::new("example.org.", "A"));
+    }
     install_program(&fixture, "waits");
     let new_process = run_under_load(&server, || {
         thread::scope(|scope| {
@@ -183,6 +187,9 @@ fn handover_loses_no_query_and_no_confirmed_change() {
     assert!(fetch_verdicts(&server).iter().any(|(node, verdict, _)| node == "fra-1" && verdict == "down"));
     assert_eq!(audited_results(&server), [false, true]);
     assert!(server.admin_get("/audit?last=1000").contains("new release"));
+    wait_until("the graphs show the REFUSED responses", || {
+        has_recorded(&server, "/series", "/responses/3/per_s")
+    });
 
     let third_process = replace(&server);
     assert_ne!(third_process.0, new_process.0);

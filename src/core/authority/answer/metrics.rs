@@ -106,6 +106,12 @@ impl QueryTotals {
         self.by_transport.iter().map(TransportTotals::answered_count).sum()
     }
 
+    /// Returns the nonzero numbers of responses by RCODE name. A name can occur once per transport and zone.
+    pub(crate) fn counts_by_rcode(&self) -> impl Iterator<Item = (&'static str, u64)> {
+        let groups = self.by_transport.iter();
+        groups.flat_map(|group| (0..ZONE_COUNTERS).flat_map(move |zone| group.counts_by_rcode(zone)))
+    }
+
     /// Writes all totals as metrics. `registry` supplies the labels of the counters.
     pub fn write_metrics(&self, exposition: &mut Exposition, registry: &CounterRegistry) {
         let help = "Total number of queries answered, by zone and query type.";

@@ -12,6 +12,7 @@
 //! estimate          a fast estimate for a running server: which clusters take over clients
 //! last_resort       which drained clusters stay in rotation because some clients have no other
 //! displaced         which clients of a running server are not at their preferred cluster, and why
+//! address_shares    each cluster's share of address space on a running server, across all services
 //! text              formats an impact report as text and Markdown
 //! change            the effect of a configuration change: compares two plans
 //! removals          what a configuration change removes; fast enough for every reload
@@ -24,6 +25,7 @@
 //! Both snapshots choose clusters with the same code as the query path, so the analysis cannot disagree with
 //! real answers.
 
+pub(crate) mod address_shares;
 mod assignment;
 pub mod baseline;
 pub mod change;

@@ -10,14 +10,18 @@ use super::expiry::expiry_conditions;
 use super::manager::AlertStage;
 use super::notification::Alert;
 use super::summary::ProblemSummary;
+use super::traffic_share::add_traffic_shares;
 use crate::authority::snapshot::Snapshot;
 use crate::base::lock::lock_ignore_poison;
 use crate::base::metrics::{self, Counter, Exposition, counters};
+use crate::observability::shares::ClusterShares;
 
 /// The active alerts, and notification counters for each receiver.
 #[derive(Debug, Default)]
 pub struct ActiveAlerts {
     stages: Mutex<Vec<(Alert, AlertStage)>>,
+    /// The clusters' shares of traffic, which the alerts about failed clusters quote.
+    cluster_shares: Mutex<Arc<ClusterShares>>,
     /// The conditions that are not derived from a snapshot.
     external_conditions: Mutex<Vec<AlertCondition>>,
     /// Counters by receiver name. Entries are never removed, so that a reload loses no counts; operators
@@ -66,6 +70,16 @@ impl ActiveAlerts {
         *lock_ignore_poison(&self.external_conditions) = conditions;
     }
 
+    /// Replaces each cluster's share of traffic, and the destinations of failed clusters' traffic.
+    pub fn set_cluster_shares(&self, shares: ClusterShares) {
+        *lock_ignore_poison(&self.cluster_shares) = Arc::new(shares);
+    }
+
+    /// Returns each cluster's share of traffic, and the destinations of failed clusters' traffic.
+    pub fn cluster_shares(&self) -> Arc<ClusterShares> {
+        Arc::clone(&lock_ignore_poison(&self.cluster_shares))
+    }
+
     /// Summarizes all current problems. `now` and `unix_time` must be the same moment.
     pub fn summarize_problems(
         &self,
@@ -74,6 +88,7 @@ impl ActiveAlerts {
         unix_time: Duration,
     ) -> ProblemSummary {
         let mut conditions = health_conditions(snapshot, now, unix_time).unwrap_or_default();
+        add_traffic_shares(&mut conditions, snapshot, &self.cluster_shares());
         conditions.extend(expiry_conditions(snapshot, now, unix_time));
         conditions.extend(lock_ignore_poison(&self.external_conditions).iter().cloned());
         let stages = self.stages().into_iter().map(|(alert, stage)| (alert.identity, (stage, alert.since)));

@@ -43,6 +43,7 @@ pub mod slow_path;
 pub mod summary;
 pub mod template;
 pub mod timing;
+pub mod traffic_share;
 pub mod unlocated;
 mod unprobeable;
 pub mod viewer_impact;

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::StatusKeyword;
 use crate::health::quality::PathQuality;
 use crate::observability::alert::display_state::DisplayState;
+use crate::observability::shares::{ClusterFailover, ClusterShare};
 use crate::topology::cluster::OverrideKind;
 
 /// The status of a cluster.
@@ -32,6 +33,11 @@ pub struct ClusterStatus {
     pub paths: Option<BTreeMap<StatusKeyword, Option<PathQuality>>>,
     /// The cluster's load, or `None` without load balancing.
     pub load: Option<ClusterLoadStatus>,
+    /// The cluster's share of recent queries or of address space. `None` until the first sample after startup
+    /// or after the cluster was added.
+    pub share: Option<ClusterShare>,
+    /// The cluster's earlier share and where its traffic went, while it is out of rotation.
+    pub failover: Option<ClusterFailover>,
     /// The cluster's state.
     pub state: DisplayState,
     /// Whether any service uses the cluster.

@@ -5,6 +5,7 @@
 //! write      POST /reload /overrides /rollback …     requires OperatorAccess
 //! dashboard  / /map                                  requires ReadAccess
 //! events     /events                                 requires ReadAccess
+//! series     /series                                 requires ReadAccess
 //! load       PUT /load/CLUSTER/NODE                  requires a node's token
 //! ```
 
@@ -12,6 +13,7 @@ mod dashboard;
 mod events;
 mod load;
 mod read;
+mod series;
 mod write;
 
 use std::sync::Arc;
@@ -44,6 +46,7 @@ pub(super) fn build_router(backend: SharedBackend) -> Router {
         .merge(read::routes(&disk_permits))
         .merge(dashboard::routes(&disk_permits))
         .merge(events::routes())
+        .merge(series::routes())
         .merge(write::routes())
         .merge(load::routes())
         .route("/openapi.json", get(async || read::json_response(OPENAPI_SPEC.to_owned())))

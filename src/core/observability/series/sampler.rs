@@ -1,0 +1,172 @@
+//! Turns successive readings of the server's counters into samples for the time series and the query shares.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, Weak};
+use std::time::{Duration, Instant};
+
+use super::sample::{ClusterSample, HealthyNodeCount, SERIES_RCODES, SampledClusterHealth, SeriesSample};
+use super::store::SeriesStore;
+use crate::authority::answer::counter_ids::CounterRegistry;
+use crate::authority::answer::metrics::QueryTotals;
+use crate::authority::snapshot::Snapshot;
+use crate::base::lock::lock_ignore_poison;
+use crate::health::stats::HealthStats;
+use crate::observability::alert::display_state::{DisplayState, collect_node_states};
+use crate::observability::shares::ClusterShares;
+use crate::observability::shares::tracker::{ClusterAnswers, ShareTracker};
+use crate::steering::choose::ChoiceReason;
+
+/// The values of the server's counters at one moment. All count from the start of the server.
+#[derive(Clone, Debug, Default)]
+pub struct CounterReading {
+    /// The steered answers, by cluster name.
+    pub answers: HashMap<Arc<str>, ClusterAnswers>,
+    /// The responses with each code in [`SERIES_RCODES`].
+    pub responses: [u64; SERIES_RCODES.len()],
+    /// The number and total duration of successful probes, by cluster name.
+    pub probes: HashMap<Arc<str>, (u64, Duration)>,
+}
+
+impl CounterReading {
+    /// Reads the query counters in `queries`, whose clusters `labels` names, and the probe counters in
+    /// `health`.
+    pub fn new(queries: &QueryTotals, labels: &CounterRegistry, health: &HealthStats) -> CounterReading {
+        let mut reading = CounterReading { probes: health.probe_durations(), ..CounterReading::default() };
+        for ((cluster, reason), count) in queries.steered_counts_by_cluster(labels) {
+            let answers = reading.answers.entry(cluster.into()).or_default();
+            answers.total += count;
+            if reason != ChoiceReason::First.name() {
+                answers.rerouted += count;
+            }
+        }
+        for (rcode, count) in queries.counts_by_rcode() {
+            let index = SERIES_RCODES.iter().position(|name| *name == rcode);
+            reading.responses[index.unwrap_or(SERIES_RCODES.len() - 1)] += count;
+        }
+        reading
+    }
+
+    /// Returns by how much each counter has increased since the reading `earlier`. Omits the clusters without
+    /// new answers from `answers`.
+    fn increase_since(&self, earlier: &CounterReading) -> CounterReading {
+        let answers = self.answers.iter().filter_map(|(cluster, now)| {
+            let before = earlier.answers.get(cluster).copied().unwrap_or_default();
+            let (total, rerouted) =
+                (now.total.saturating_sub(before.total), now.rerouted.saturating_sub(before.rerouted));
+            (total > 0).then(|| (Arc::clone(cluster), ClusterAnswers { total, rerouted }))
+        });
+        let probes = self.probes.iter().map(|(cluster, (count, sum))| {
+            let (count_before, sum_before) = earlier.probes.get(cluster).copied().unwrap_or_default();
+            (Arc::clone(cluster), (count.saturating_sub(count_before), sum.saturating_sub(sum_before)))
+        });
+        CounterReading {
+            answers: answers.collect(),
+            responses: std::array::from_fn(|index| {
+                self.responses[index].saturating_sub(earlier.responses[index])
+            }),
+            probes: probes.collect(),
+        }
+    }
+}
+
+/// Records the time series and tracks the clusters' shares of traffic.
+#[derive(Debug)]
+pub struct SeriesSampler {
+    /// The previous reading, and when it was taken.
+    last: (CounterReading, Instant),
+    /// The snapshot that `names` and `health` describe. A weak reference does not keep an old plan in memory.
+    snapshot: Weak<Snapshot>,
+    names: Arc<[Arc<str>]>,
+    /// The health of each of `names`, or `None` before the first health check results.
+    health: Option<Vec<SampledClusterHealth>>,
+    shares: ShareTracker,
+}
+
+impl SeriesSampler {
+    /// Creates a sampler for a server whose counters were all zero at `started`.
+    pub fn new(started: Instant) -> SeriesSampler {
+        SeriesSampler {
+            last: (CounterReading::default(), started),
+            snapshot: Weak::new(),
+            names: Arc::default(),
+            health: None,
+            shares: ShareTracker::default(),
+        }
+    }
+
+    /// Adds to the time series in `store` what the counters in `reading` have counted since the previous
+    /// call, and the node health in `snapshot`. Returns each cluster's current share of traffic. `now` and
+    /// `unix_time` must be the same moment. Locks `store` only briefly.
+    pub fn take_sample(
+        &mut self,
+        store: &Mutex<SeriesStore>,
+        snapshot: &Arc<Snapshot>,
+        reading: CounterReading,
+        now: Instant,
+        unix_time: Duration,
+    ) -> ClusterShares {
+        let (increase, since) = (reading.increase_since(&self.last.0), self.last.1);
+        self.last = (reading, now);
+        self.observe_snapshot(snapshot);
+        let sample = self.build_sample(&increase, now.saturating_duration_since(since));
+        let recorded = {
+            let mut store = lock_ignore_poison(store);
+            store.record_sample(&sample, unix_time);
+            store.clone()
+        };
+        let recorded_share = |cluster: &str| recorded.last_serving_share(cluster, unix_time);
+        self.shares.update_shares(snapshot, increase.answers, since..now, recorded_share)
+    }
+
+    /// Updates the list of clusters and their health from `snapshot`, unless it is the same as last time.
+    fn observe_snapshot(&mut self, snapshot: &Arc<Snapshot>) {
+        if self.snapshot.as_ptr() == Arc::as_ptr(snapshot) {
+            return;
+        }
+        self.snapshot = Arc::downgrade(snapshot);
+        let names = snapshot.plan.inventory.clusters.iter().map(|cluster| &cluster.key);
+        if !names.clone().eq(self.names.iter()) {
+            self.names = names.cloned().collect();
+        }
+        // Otherwise every restart would look like an outage of all nodes.
+        self.health = (!snapshot.is_warming_up).then(|| {
+            collect_node_states(snapshot).iter().map(|nodes| summarize_health(&nodes.states)).collect()
+        });
+    }
+
+    /// Combines `increase`, what the counters counted during `elapsed`, with the clusters' current health.
+    fn build_sample(&self, increase: &CounterReading, elapsed: Duration) -> SeriesSample {
+        let clusters = self.names.iter().enumerate().map(|(index, name)| {
+            let (probes, probe_sum) = increase.probes.get(name).copied().unwrap_or_default();
+            ClusterSample {
+                answers: increase.answers.get(name).map_or(0.0, |answers| answers.total as f32),
+                probes: u32::try_from(probes).unwrap_or(u32::MAX),
+                probe_sum_ms: (probe_sum.as_secs_f64() * 1000.0) as f32,
+                health: self.health.as_ref().and_then(|health| health.get(index).copied()),
+            }
+        });
+        SeriesSample {
+            measured_ms: u32::try_from(elapsed.as_millis()).unwrap_or(u32::MAX),
+            responses: increase.responses,
+            nodes: self.health.as_ref().map(|health| HealthyNodeCount {
+                healthy: health.iter().map(|cluster| u32::from(cluster.healthy)).sum(),
+                total: health.iter().map(|cluster| u32::from(cluster.total)).sum(),
+            }),
+            names: Arc::clone(&self.names),
+            clusters: clusters.collect(),
+        }
+    }
+}
+
+/// Derives a cluster's state and node counts from the states of its `nodes`. A suspect node (one whose
+/// failure is not confirmed) counts as up, or one lost probe would mark half an hour of the week's graph.
+fn summarize_health(nodes: &[DisplayState]) -> SampledClusterHealth {
+    let confirm =
+        |state: &DisplayState| if *state == DisplayState::Suspect { DisplayState::Up } else { *state };
+    let nodes: Vec<DisplayState> = nodes.iter().map(confirm).collect();
+    let healthy =
+        nodes.iter().filter(|state| matches!(state, DisplayState::Up | DisplayState::HeldUp)).count();
+    let total = nodes.iter().filter(|state| **state != DisplayState::Unused).count();
+    let [healthy, total] = [healthy, total].map(|count| u16::try_from(count).unwrap_or(u16::MAX));
+    SampledClusterHealth { state: DisplayState::from_node_states(&nodes), healthy, total }
+}

@@ -1,0 +1,139 @@
+//! Each cluster's share of traffic, and where the traffic of a cluster that is out of rotation went.
+//!
+//! A share is a share of the queries that this nameserver steered, if there were enough. Otherwise it is a
+//! share of geolocated address space, which can differ from the traffic by a factor of ten. Every share
+//! therefore says which it is.
+
+pub mod tracker;
+
+use std::collections::HashMap;
+use std::fmt;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::authority::impact::text::format_percent;
+use crate::authority::snapshot::ClusterPools;
+use crate::steering::choose::PoolStatus;
+
+/// The minimum number of queries for a share of queries. With 100, the standard error is at most 5
+/// percentage points.
+pub(crate) const MIN_SHARE_QUERIES: u64 = 100;
+/// The maximum number of destination clusters that a sentence names.
+const MAX_NAMED_DESTINATIONS: usize = 3;
+
+/// What a share is a share of.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum ClusterShareBasis {
+    /// The queries that this nameserver steered to a cluster.
+    Queries,
+    /// The geolocated IP addresses. IPv4 and IPv6 count for half each, and services count by their `demand`.
+    AddressSpace,
+}
+
+impl ClusterShareBasis {
+    /// Returns the words that follow "of" after a percentage: `queries` or `address space`.
+    pub fn label(self) -> &'static str {
+        match self {
+            ClusterShareBasis::Queries => "queries",
+            ClusterShareBasis::AddressSpace => "address space",
+        }
+    }
+}
+
+/// A cluster's share of all traffic.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub struct ClusterShare {
+    /// The share, from 0 to 1.
+    pub fraction: f64,
+    /// What it is a share of.
+    pub of: ClusterShareBasis,
+}
+
+impl fmt::Display for ClusterShare {
+    /// Writes the share with its label, such as `46.0% of queries`.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} of {}", format_percent(self.fraction), self.of.label())
+    }
+}
+
+/// What became of the traffic of a cluster that is out of rotation.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct ClusterFailover {
+    /// The cluster's share of all traffic before it left rotation.
+    pub before: ClusterShare,
+    /// The clusters that took over the most, largest first. Empty if no other cluster took over.
+    pub to: Vec<FailoverDestination>,
+    /// What the fractions in `to` are fractions of.
+    pub to_of: ClusterShareBasis,
+}
+
+/// A cluster that took over traffic from one that is out of rotation.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct FailoverDestination {
+    /// The name of the cluster that took over.
+    pub cluster: Arc<str>,
+    /// How much of the other cluster's traffic it took over, from 0 to 1.
+    pub fraction: f64,
+}
+
+impl ClusterFailover {
+    /// Returns a clause that says which clusters took over from the one that is out of rotation, such as
+    /// `its queries now go to fra (80%), ams (20%)`.
+    pub fn describe_destinations(&self) -> String {
+        let describe = |FailoverDestination { cluster, fraction }: &FailoverDestination| {
+            // Whole percentages keep an alert's text from changing with every query.
+            let percent = (fraction * 100.0).round();
+            if percent < 1.0 { format!("{cluster} (<1%)") } else { format!("{cluster} ({percent}%)") }
+        };
+        let named: Vec<String> = self.to.iter().take(MAX_NAMED_DESTINATIONS).map(describe).collect();
+        let (named, others) =
+            (named.join(", "), if self.to.len() > MAX_NAMED_DESTINATIONS { " and others" } else { "" });
+        match self.to_of {
+            _ if self.to.is_empty() => "no other cluster has taken over".into(),
+            ClusterShareBasis::Queries => format!("its queries now go to {named}{others}"),
+            ClusterShareBasis::AddressSpace => format!("its address space is now served by {named}{others}"),
+        }
+    }
+}
+
+/// The recent period over which shares of queries are measured.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QueryShareWindow {
+    /// The length of the period.
+    pub seconds: u64,
+    /// The number of queries that were steered to a cluster in the period.
+    pub queries: u64,
+}
+
+/// The shares of all clusters at one moment.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct ClusterShares {
+    /// The period that the shares in `current` cover, or `None` if they are shares of address space.
+    pub window: Option<QueryShareWindow>,
+    /// The share of each cluster, by name.
+    pub current: HashMap<Arc<str>, ClusterShare>,
+    /// The clusters that are out of rotation and would otherwise have traffic, by name.
+    pub failovers: HashMap<Arc<str>, ClusterFailover>,
+}
+
+/// Returns whether a cluster, whose health is `pools`, gets its own clients for at least one service and
+/// address family.
+fn is_in_rotation(pools: &ClusterPools) -> bool {
+    pools.pools.iter().any(|live| {
+        let is_avoided =
+            live.failback_pending.is_some() || live.is_mostly_failing && live.pool.open_slots == 0;
+        live.pool.status == PoolStatus::Up && !is_avoided
+    })
+}
+
+/// Returns whether a cluster, whose health is `pools`, gets clients only as a last resort in every address
+/// family: it is down, drained, below `min_nodes`, mostly failing, or awaiting manual failback. A cluster
+/// that has not been probed yet does not count.
+pub(crate) fn is_out_of_rotation(pools: &ClusterPools) -> bool {
+    let statuses = || pools.pools.iter().map(|live| live.pool.status);
+    let is_unprobed = statuses().any(|status| status == PoolStatus::Unknown)
+        && statuses().all(|status| matches!(status, PoolStatus::Unknown | PoolStatus::Withdrawn));
+    !is_in_rotation(pools) && !is_unprobed
+}

@@ -1,0 +1,271 @@
+//! Computes the clusters' shares from the answers of the last minute.
+//!
+//! The query counters record which cluster an answer pointed to, and whether it was the client's first
+//! choice, but not which cluster the client preferred. Rerouted answers are therefore attributed to a failed
+//! cluster only if no other cluster sends its clients to the same destinations.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::ops::Range;
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
+
+use super::{
+    ClusterFailover, ClusterShare, ClusterShareBasis, ClusterShares, FailoverDestination, MIN_SHARE_QUERIES,
+    QueryShareWindow, is_in_rotation, is_out_of_rotation,
+};
+use crate::authority::impact::address_shares::AddressSpaceShares;
+use crate::authority::plan::Plan;
+use crate::authority::snapshot::{ClusterPools, Snapshot};
+
+/// The period over which shares of queries are measured.
+const SHARE_WINDOW: Duration = Duration::from_secs(60);
+/// How far the period is extended while it has too few queries.
+const MAX_SHARE_WINDOW: Duration = Duration::from_secs(300);
+/// The minimum time between two computations of the shares of address space, unless the configuration changes
+/// or a cluster leaves or enters rotation. With thousands of nodes, there is a new snapshot every second.
+const ADDRESS_REFRESH_INTERVAL: Duration = Duration::from_secs(5);
+/// The maximum number of destinations listed for one cluster that is out of rotation.
+const MAX_DESTINATIONS: usize = 10;
+
+/// The answers that pointed to one cluster.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ClusterAnswers {
+    /// All answers.
+    pub total: u64,
+    /// The answers for clients whose first choice was another cluster or was not usable.
+    pub rerouted: u64,
+}
+
+/// Answers by cluster name.
+type AnswersByCluster = HashMap<Arc<str>, ClusterAnswers>;
+/// A set of cluster names.
+type ClusterNames = BTreeSet<Arc<str>>;
+
+/// Tracks each cluster's share of traffic, and the traffic of the clusters that are out of rotation.
+#[derive(Debug, Default)]
+pub(crate) struct ShareTracker {
+    /// The recent answers, oldest first.
+    window: VecDeque<WindowSlice>,
+    /// The clusters that are out of rotation.
+    out_of_rotation: ClusterNames,
+    address_space: AddressSpaceShares,
+    /// The snapshot and plan for which `address_space` was computed, and when.
+    address_source: Option<(Weak<Snapshot>, Weak<Plan>, Instant)>,
+    outages: BTreeMap<Arc<str>, OutageTraffic>,
+}
+
+/// The answers between two readings of the counters.
+#[derive(Debug)]
+struct WindowSlice {
+    start: Instant,
+    answers: AnswersByCluster,
+    total: u64,
+    /// The clusters that were in rotation at the end. Slices share the set as long as it does not change.
+    in_rotation: Arc<ClusterNames>,
+}
+
+/// The traffic of one cluster that is out of rotation.
+#[derive(Debug)]
+struct OutageTraffic {
+    before: ClusterShare,
+    /// The clusters that serve its clients, including itself. `None` until the first answers are attributed.
+    destinations: Option<ClusterNames>,
+    /// The answers that each destination has taken over since the destinations last changed.
+    moved: BTreeMap<Arc<str>, u64>,
+}
+
+impl ShareTracker {
+    /// Records the `answers` given during `period`, at whose end the clusters' health was `snapshot`, and
+    /// returns the current shares. `recorded_share` looks up the share of queries that a cluster had when it
+    /// was last in rotation, for outages that began before a restart or at a time with few queries.
+    pub(crate) fn update_shares(
+        &mut self,
+        snapshot: &Arc<Snapshot>,
+        answers: AnswersByCluster,
+        period: Range<Instant>,
+        recorded_share: impl Fn(&str) -> Option<f64>,
+    ) -> ClusterShares {
+        let out = select_clusters(snapshot, is_out_of_rotation);
+        let has_rotation_changed = out != self.out_of_rotation;
+        let previous =
+            (has_rotation_changed || self.is_address_space_stale(snapshot, period.end)).then(|| {
+                self.address_source =
+                    Some((Arc::downgrade(snapshot), Arc::downgrade(&snapshot.plan), period.end));
+                std::mem::replace(&mut self.address_space, AddressSpaceShares::new(snapshot))
+            });
+        if has_rotation_changed {
+            self.outages.retain(|name, _| out.contains(name));
+            for name in out.difference(&self.out_of_rotation) {
+                let before = match self.share_while_in_rotation(name).or_else(|| recorded_share(name)) {
+                    Some(fraction) => ClusterShare { fraction, of: ClusterShareBasis::Queries },
+                    None => {
+                        let served = previous.as_ref().and_then(|previous| previous.served.get(name));
+                        let served = served.filter(|share| **share > 0.0);
+                        let fraction =
+                            served.or(self.address_space.preferred.get(name)).copied().unwrap_or(0.0);
+                        ClusterShare { fraction, of: ClusterShareBasis::AddressSpace }
+                    }
+                };
+                // A cluster that no client gets, such as an unused one, has no traffic to follow.
+                if before.fraction > 0.0 || self.address_space.moves.contains_key(name) {
+                    let outage = OutageTraffic { before, destinations: None, moved: BTreeMap::new() };
+                    self.outages.insert(Arc::clone(name), outage);
+                }
+            }
+            self.out_of_rotation = out;
+        }
+        self.attribute_rerouted_answers(&answers);
+        self.extend_window(answers, select_clusters(snapshot, is_in_rotation), &period);
+        self.collect_shares(&snapshot.plan, period.end)
+    }
+
+    /// Returns whether the clusters' shares of address space must be computed again for `snapshot`.
+    fn is_address_space_stale(&self, snapshot: &Arc<Snapshot>, now: Instant) -> bool {
+        self.address_source.as_ref().is_none_or(|(source, plan, computed_at)| {
+            let is_due = now.saturating_duration_since(*computed_at) >= ADDRESS_REFRESH_INTERVAL;
+            plan.as_ptr() != Arc::as_ptr(&snapshot.plan) || is_due && source.as_ptr() != Arc::as_ptr(snapshot)
+        })
+    }
+
+    /// Returns the fraction of recent queries that `cluster` got while it was in rotation, or `None` if there
+    /// were too few queries at those times.
+    fn share_while_in_rotation(&self, cluster: &str) -> Option<f64> {
+        let slices = || self.window.iter().filter(|slice| slice.in_rotation.contains(cluster));
+        let total: u64 = slices().map(|slice| slice.total).sum();
+        let own: u64 = slices().filter_map(|slice| slice.answers.get(cluster)).map(|own| own.total).sum();
+        (total >= MIN_SHARE_QUERIES).then(|| own as f64 / total as f64)
+    }
+
+    /// Counts the rerouted answers among the latest `answers` toward the cluster out of rotation that their
+    /// clients prefer, where that is unambiguous.
+    fn attribute_rerouted_answers(&mut self, answers: &AnswersByCluster) {
+        let moves = &self.address_space.moves;
+        let destinations_of = |name: &Arc<str>| -> ClusterNames {
+            moves.get(name).into_iter().flat_map(|to| to.keys()).cloned().collect()
+        };
+        // For each cluster, those whose rerouted clients it may get, including its own if it fails open.
+        let mut sources: HashMap<Arc<str>, ClusterNames> = HashMap::new();
+        let flows = moves.iter().flat_map(|(from, to)| to.keys().map(move |to| (from, to)));
+        for (from, to) in flows.chain(self.outages.keys().map(|name| (name, name))) {
+            sources.entry(Arc::clone(to)).or_default().insert(Arc::clone(from));
+        }
+        let is_only_outage = self.outages.len() == 1;
+        for (name, outage) in &mut self.outages {
+            let mut destinations = destinations_of(name);
+            destinations.insert(Arc::clone(name));
+            let is_exclusive =
+                destinations.iter().all(|to| sources.get(to).is_some_and(|from| from.len() == 1));
+            let destinations = if is_exclusive { destinations } else { ClusterNames::new() };
+            // After a change, the latest answers are a mix of the old and the new routing.
+            if is_exclusive && outage.destinations.as_ref().is_none_or(|known| *known == destinations) {
+                // Clients without a location have no address space, so their destination may be unlisted.
+                let is_attributable =
+                    |to: &Arc<str>| destinations.contains(to) || is_only_outage && !sources.contains_key(to);
+                for (to, count) in
+                    answers.iter().filter(|(to, count)| count.rerouted > 0 && is_attributable(to))
+                {
+                    *outage.moved.entry(Arc::clone(to)).or_default() += count.rerouted;
+                }
+            } else {
+                outage.moved.clear();
+            }
+            outage.destinations = Some(destinations);
+        }
+    }
+
+    /// Appends the `answers` given during `period`, at whose end the clusters `in_rotation` were usable, to
+    /// the recent ones. Drops those that are no longer needed for a share of queries.
+    fn extend_window(
+        &mut self,
+        answers: AnswersByCluster,
+        in_rotation: ClusterNames,
+        period: &Range<Instant>,
+    ) {
+        let in_rotation = match self.window.back() {
+            Some(last) if *last.in_rotation == in_rotation => Arc::clone(&last.in_rotation),
+            _ => Arc::new(in_rotation),
+        };
+        self.window.push_back(WindowSlice {
+            start: period.start,
+            total: answers.values().map(|count| count.total).sum(),
+            answers,
+            in_rotation,
+        });
+        let mut total: u64 = self.window.iter().map(|slice| slice.total).sum();
+        while let Some(oldest) = self.window.front() {
+            let age = period.end.saturating_duration_since(oldest.start);
+            let is_needed = age <= SHARE_WINDOW || total - oldest.total < MIN_SHARE_QUERIES;
+            if is_needed && age <= MAX_SHARE_WINDOW {
+                break;
+            }
+            total -= oldest.total;
+            self.window.pop_front();
+        }
+    }
+
+    /// Returns the shares of all clusters in the configuration `plan`, as of `now`.
+    fn collect_shares(&self, plan: &Plan, now: Instant) -> ClusterShares {
+        let mut counts: HashMap<&str, u64> = HashMap::new();
+        for (name, count) in self.window.iter().flat_map(|slice| &slice.answers) {
+            *counts.entry(name).or_default() += count.total;
+        }
+        // Omits the answers for clusters that a reload has removed, so that the shares add up.
+        let names = || plan.inventory.clusters.iter().map(|cluster| &cluster.key);
+        let count_of = |name: &Arc<str>| counts.get(&**name).copied().unwrap_or(0);
+        let queries: u64 = names().map(count_of).sum();
+        let window = self.window.front().filter(|_| queries >= MIN_SHARE_QUERIES).map(|oldest| {
+            let seconds = now.saturating_duration_since(oldest.start).as_secs_f64().round() as u64;
+            QueryShareWindow { seconds, queries }
+        });
+        let share_of = |name: &Arc<str>| match window {
+            Some(_) => ClusterShare {
+                fraction: count_of(name) as f64 / queries as f64,
+                of: ClusterShareBasis::Queries,
+            },
+            None => ClusterShare {
+                fraction: self.address_space.served.get(name).copied().unwrap_or(0.0),
+                of: ClusterShareBasis::AddressSpace,
+            },
+        };
+        let failovers = self
+            .outages
+            .iter()
+            .map(|(name, outage)| (Arc::clone(name), self.describe_failover(name, outage)));
+        ClusterShares {
+            window,
+            current: names().map(|name| (Arc::clone(name), share_of(name))).collect(),
+            failovers: failovers.collect(),
+        }
+    }
+
+    /// Returns the earlier share of the cluster `name`, which is out of rotation, and where its traffic went:
+    /// by queries if enough were attributed to its `outage`, and otherwise by address space.
+    fn describe_failover(&self, name: &Arc<str>, outage: &OutageTraffic) -> ClusterFailover {
+        let destination = |cluster: &Arc<str>, fraction: f64| FailoverDestination {
+            cluster: Arc::clone(cluster),
+            fraction: fraction.min(1.0),
+        };
+        let moved: u64 = outage.moved.values().sum();
+        let (mut to, to_of): (Vec<FailoverDestination>, _) = if moved >= MIN_SHARE_QUERIES {
+            let to = outage.moved.iter().map(|(to, count)| destination(to, *count as f64 / moved as f64));
+            (to.collect(), ClusterShareBasis::Queries)
+        } else {
+            let preferred = self.address_space.preferred.get(name).copied().unwrap_or(1.0);
+            let moves = self.address_space.moves.get(name).into_iter().flatten();
+            (
+                moves.map(|(to, share)| destination(to, share / preferred)).collect(),
+                ClusterShareBasis::AddressSpace,
+            )
+        };
+        to.retain(|destination| destination.cluster != *name);
+        to.sort_by(|a, b| b.fraction.total_cmp(&a.fraction));
+        to.truncate(MAX_DESTINATIONS);
+        ClusterFailover { before: outage.before, to, to_of }
+    }
+}
+
+/// Returns the names of the clusters whose health in `snapshot` satisfies `predicate`.
+fn select_clusters(snapshot: &Snapshot, predicate: fn(&ClusterPools) -> bool) -> ClusterNames {
+    let clusters = snapshot.plan.inventory.clusters.iter().zip(&snapshot.pools);
+    clusters.filter(|(_, pools)| predicate(pools)).map(|(cluster, _)| Arc::clone(&cluster.key)).collect()
+}

@@ -1,0 +1,50 @@
+//! The route that returns the time series behind the dashboard's graphs.
+
+use std::sync::Arc;
+
+use axum::Router;
+use axum::extract::{RawQuery, State};
+use axum::response::Response;
+use axum::routing::get;
+use tokio::sync::Semaphore;
+
+use super::query_param;
+use super::read::{json_response, run_with_permit};
+use crate::admin::authorization::ReadAccess;
+use crate::admin::backend::SharedBackend;
+use crate::admin::error::AdminError;
+use crate::admin::problem::ApiError;
+use steerdns_core::observability::series::store::SeriesRange;
+use steerdns_core::observability::series::view::SeriesRequest;
+
+/// How many responses are built concurrently. Each takes several megabytes if there are hundreds of clusters.
+const MAX_CONCURRENT_RESPONSES: usize = 2;
+
+/// Returns the admin API's route `GET /series`.
+pub(super) fn routes() -> Router<SharedBackend> {
+    let permits = Arc::new(Semaphore::new(MAX_CONCURRENT_RESPONSES));
+    Router::new().route(
+        "/series",
+        get(move |access: ReadAccess, backend, query| get_series(access, backend, query, permits)),
+    )
+}
+
+/// Handles `GET /series`: returns the recorded traffic and health for the period in the `range` parameter,
+/// for all clusters or for the one in the `cluster` parameter.
+async fn get_series(
+    _: ReadAccess,
+    State(backend): State<SharedBackend>,
+    RawQuery(query): RawQuery,
+    permits: Arc<Semaphore>,
+) -> Result<Response, ApiError> {
+    let range = match query_param(query.as_deref(), "range") {
+        None => SeriesRange::default(),
+        Some(name) => SeriesRange::parse(&name).ok_or_else(|| {
+            AdminError::invalid(format!("invalid `range`: expected `hour`, `day` or `week`, found `{name}`"))
+        })?,
+    };
+    let request = SeriesRequest { range, cluster: query_param(query.as_deref(), "cluster") };
+    run_with_permit(&permits, move || Ok(serde_json::to_vec(&backend.series(&request)?).unwrap_or_default()))
+        .await
+        .map(json_response)
+}

@@ -1,0 +1,91 @@
+//! The task that samples the counters once per second for the dashboard's graphs and the clusters' shares of
+//! traffic, and saves the graphs' time series.
+#![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use tokio::task::{JoinHandle, block_in_place, spawn_blocking};
+use tokio::time::MissedTickBehavior;
+
+use crate::context::ServerContext;
+use crate::stats::ServerStats;
+use steerdns_core::base::lock::lock_ignore_poison;
+use steerdns_io::clock::unix_now;
+use steerdns_io::state::{SERIES_FILE, SeriesFile};
+
+/// The interval between samples.
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
+/// The interval between saves, which is how much of the graphs a crash can lose.
+const SAVE_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Loads the saved time series, and extends them once per second until shutdown. Saves them once per minute
+/// and at shutdown.
+pub(crate) async fn record_series(context: ServerContext) {
+    let ServerContext { snapshot_cell, stats, state_dir, state_writer, mut shutdown, .. } = context;
+    let (file, store, warning) = block_in_place(|| SeriesFile::load(&state_dir));
+    if let Some(warning) = warning {
+        tracing::warn!(target: "steerdns::server::keeping", "{warning}");
+    }
+    let mut sampler = stats.resume_series(store);
+    let saver = Arc::new(SeriesSaver {
+        file: Mutex::new(file),
+        stats: Arc::clone(&stats),
+        is_failing: AtomicBool::new(false),
+    });
+    let mut tick = tokio::time::interval(SAMPLE_INTERVAL);
+    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut saved_at = Instant::now();
+    let mut saving: Option<JoinHandle<Option<()>>> = None;
+    loop {
+        let is_last = tokio::select! {
+            _ = tick.tick() => false,
+            _ = shutdown.wait_for(|shutdown| *shutdown) => true,
+        };
+        block_in_place(|| {
+            let snapshot = arc_swap::Guard::into_inner(snapshot_cell.load());
+            stats.sample_series(&mut sampler, &snapshot, Instant::now(), unix_now());
+        });
+        if is_last {
+            break;
+        }
+        // On its own thread, a large write delays neither samples nor the files that commands wait for.
+        if saved_at.elapsed() >= SAVE_INTERVAL && saving.as_ref().is_none_or(JoinHandle::is_finished) {
+            let (saver, permit) = (Arc::clone(&saver), Arc::clone(&state_writer.permit));
+            saving = Some(spawn_blocking(move || permit.run(|| saver.save_or_warn())));
+            saved_at = Instant::now();
+        }
+    }
+    // A handover has revoked the permit by now, but waits for the state writer before the new process starts.
+    state_writer.enqueue(SERIES_FILE, move || saver.save());
+}
+
+/// Saves the time series from any thread, one save at a time.
+struct SeriesSaver {
+    file: Mutex<SeriesFile>,
+    stats: Arc<ServerStats>,
+    /// Whether the last periodic save failed.
+    is_failing: AtomicBool,
+}
+
+impl SeriesSaver {
+    /// Writes the unsaved part of the time series to the state directory. The error is a short reason.
+    fn save(&self) -> Result<(), String> {
+        let mut file = lock_ignore_poison(&self.file);
+        file.save(&self.stats.series()).map(drop).map_err(|error| error.to_string())
+    }
+
+    /// Writes the unsaved part of the time series to the state directory, and logs the first of consecutive
+    /// failures. Losing the graphs affects no client, so it raises no alert.
+    fn save_or_warn(&self) {
+        let result = self.save();
+        if let (false, Err(error)) = (self.is_failing.swap(result.is_err(), Ordering::Relaxed), result) {
+            tracing::warn!(
+                target: "steerdns::server::keeping",
+                "failed to write `{SERIES_FILE}`: {error}; the dashboard's graphs will have a gap if the \
+                 server restarts before a retry succeeds"
+            );
+        }
+    }
+}

@@ -1,0 +1,46 @@
+//! Access to the time series behind the dashboard's graphs, and to the clusters' shares of traffic.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use super::ServerStats;
+use steerdns_core::authority::answer::metrics::QueryTotals;
+use steerdns_core::authority::snapshot::Snapshot;
+use steerdns_core::base::lock::lock_ignore_poison;
+use steerdns_core::observability::series::sampler::{CounterReading, SeriesSampler};
+use steerdns_core::observability::series::store::SeriesStore;
+use steerdns_core::observability::shares::ClusterShares;
+
+impl ServerStats {
+    /// Continues the time series that an earlier process recorded in `store`. Returns the sampler to pass to
+    /// [`ServerStats::sample_series`].
+    pub(crate) fn resume_series(&self, store: SeriesStore) -> SeriesSampler {
+        *lock_ignore_poison(&self.series) = store;
+        SeriesSampler::new(self.started)
+    }
+
+    /// Adds the queries and probes since the previous call, and the node health in `snapshot`, to the time
+    /// series, and updates the clusters' shares of traffic. `now` and `unix_time` must be the same moment.
+    pub(crate) fn sample_series(
+        &self,
+        sampler: &mut SeriesSampler,
+        snapshot: &Arc<Snapshot>,
+        now: Instant,
+        unix_time: Duration,
+    ) {
+        let queries = QueryTotals::new(&lock_ignore_poison(&self.query_counters));
+        let reading = CounterReading::new(&queries, &lock_ignore_poison(&self.answer_labels), &self.health);
+        self.alerts.set_cluster_shares(sampler.take_sample(&self.series, snapshot, reading, now, unix_time));
+    }
+
+    /// Returns a cheap copy of the recorded time series.
+    pub(crate) fn series(&self) -> SeriesStore {
+        lock_ignore_poison(&self.series).clone()
+    }
+
+    /// Returns each cluster's share of traffic, and where the traffic of failed clusters went, as of the last
+    /// sample. That is at most about a second ago.
+    pub(crate) fn cluster_shares(&self) -> Arc<ClusterShares> {
+        self.alerts.cluster_shares()
+    }
+}
