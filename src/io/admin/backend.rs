@@ -62,8 +62,8 @@ pub trait AdminBackend: Send + Sync {
     /// Computes the world map of which cluster serves which locations. May be slow, and reads the disk.
     fn routing_map(&self, request: &MapRequest) -> Result<CoverageMap, AdminError>;
 
-    /// Returns the recorded traffic and health for the period and clusters that `request` selects. Fails if it
-    /// names a cluster that is not configured and has no data.
+    /// Returns the recorded traffic and health for the period and clusters that `request` selects. Fails if
+    /// it names a cluster that is not configured and has no data.
     fn series(&self, request: &SeriesRequest) -> Result<SeriesView, AdminError>;
 
     /// Returns the dynamic records that match `query`. There may be hundreds of thousands.
