@@ -230,7 +230,9 @@ fn down_node_that_stays_in_rotation_is_not_reported_as_removed() {
         (false, None),
         "a drained node was not in rotation"
     );
-    assert_eq!(recorded.format_moves(), ["2-5 sin Down -> sin dead nodes past fra Override"]);
+    assert_eq!(recorded.format_moves(), ["2-5 sin Down -> sin dead nodes"]);
+    let unused = report.moves[0].key.unused.as_ref().unwrap();
+    assert_eq!((&*unused.cluster, unused.why), ("fra", DisplacementReason::Override));
 
     let mut recorded = RecordedServer::new(&config_files(""));
     for cluster in ["sin", "fra", "gru"] {

@@ -18,8 +18,10 @@ use crate::authority::snapshot::name_groups::{LISTED_NAMES_MAX, NameGroup, colle
 use crate::authority::snapshot::view::ServiceView;
 use crate::authority::snapshot::{ClusterPools, Snapshot, TargetState};
 use crate::health::verdict::DRILL_LAYER;
-use crate::steering::choose::PoolStatus;
+use crate::steering::choose::{ChoiceReason, ClusterChoice, PoolStatus};
+use crate::steering::client::AddressSource;
 use crate::steering::client_classes::RankedList;
+use crate::steering::service::AllDownAction;
 use crate::steering::slots::SLOTS;
 use crate::topology::cluster::{ClusterId, IpFamily};
 
@@ -285,13 +287,52 @@ impl<'s> ListClients<'s> {
         chooser.for_each_slot(
             (self.placement.list, self.placement.list_index),
             u64::MAX,
-            |slot, assignment, _| match assignments.iter_mut().find(|(existing, _)| *existing == assignment) {
-                Some((_, slots)) => *slots |= 1 << slot,
-                None => assignments.push((assignment, 1 << slot)),
+            |slot, assignment, _| {
+                let assignment = match assignment {
+                    // After a total outage, recovered nodes are still served as the last resort for a while.
+                    ClientAssignment::FailOpen(id) if !self.has_down_node_in_answer(id, slot) => {
+                        ClientAssignment::Healthy(id)
+                    }
+                    other => other,
+                };
+                match assignments.iter_mut().find(|(existing, _)| *existing == assignment) {
+                    Some((_, slots)) => *slots |= 1 << slot,
+                    None => assignments.push((assignment, 1 << slot)),
+                }
             },
         );
         assignments.retain(|(assignment, _)| *assignment != ClientAssignment::Healthy(home));
         assignments
+    }
+
+    /// Returns whether the clients in `slot` (one of 64 equal shares) get a node that is down when cluster `id`
+    /// is served regardless of its health (fail open).
+    fn has_down_node_in_answer(&self, id: ClusterId, slot: u8) -> bool {
+        let ServiceView { snapshot, route, .. } = self.service;
+        if self.service.cluster_state(self.pools, id).pool.status == PoolStatus::Down {
+            return true;
+        }
+        let index = usize::from(id.0);
+        let down = self.pools[index].pools[usize::from(route.kind)].down & self.service.member_mask(id);
+        let choice = ClusterChoice { cluster: id, reason: ChoiceReason::ServeAll };
+        let client = (slot, AddressSource::Subnet { scope_offset: 0, min_scope_len: 0 }, 0);
+        let mut buffer = None;
+        let answer = self.service.select_addresses(self.pools, &choice, client, &mut buffer);
+        // A CNAME has no addresses, and may lead to any of the nodes.
+        let is_alias = answer.as_bytes().is_empty();
+        let members = snapshot.plan.inventory.cluster(id).members(route.family).zip(0..u128::BITS);
+        let addresses = &snapshot.plan.assignments[index][route.family as usize].addresses;
+        members.map(|(_, member)| member).filter(|member| down >> member & 1 == 1).any(|member| {
+            is_alias || addresses.get(member as usize).is_some_and(|address| answer.contains(*address))
+        })
+    }
+
+    /// Returns whether the service has just recovered from an outage of all its clusters, and keeps the answers
+    /// of that outage while the first clusters to recover wait for the others.
+    fn is_service_recovering(&self) -> bool {
+        let ServiceView { snapshot, route, .. } = self.service;
+        route.all_down != AllDownAction::ServFail
+            && snapshot.recovering.get(usize::from(route.group)) == Some(&true)
     }
 
     /// Returns whether the service uses any of the addresses of cluster `id` that are set in `members`.
@@ -321,7 +362,9 @@ impl<'s> ListClients<'s> {
             PoolStatus::Down | PoolStatus::Drained | PoolStatus::Withdrawn => DisplacementReason::Down,
             PoolStatus::BelowMinNodes => DisplacementReason::Short,
             PoolStatus::Unknown => DisplacementReason::Unprobed,
-            PoolStatus::Up if !matches!(assignment, ClientAssignment::Healthy(_)) => {
+            PoolStatus::Up
+                if self.is_service_recovering() || !matches!(assignment, ClientAssignment::Healthy(_)) =>
+            {
                 DisplacementReason::Waiting
             }
             PoolStatus::Up if state.failback_pending.is_some() => DisplacementReason::HeldBack,
@@ -357,7 +400,7 @@ impl<'s> ListClients<'s> {
             .iter()
             .take_while(|id| assignment != ClientAssignment::Healthy(**id));
         preferred
-            .filter(|id| self.service.has_nodes(**id))
+            .filter(|id| self.service.has_nodes(**id) && assignment.cluster() != Some(**id))
             .map(|id| (*id, self.displacement_reason(*id, slot, assignment)))
             .find(|(id, reason)| match reason {
                 DisplacementReason::Override => {

@@ -66,6 +66,9 @@ pub struct PoolSnapshot {
     pub slots: Box<[u8]>,
     /// The addresses that are drained but pass their check, as a mask in which bit n is the nth address.
     pub(crate) drained_but_up: u128,
+    /// The addresses that fail their check and are not kept in rotation anyway, as such a mask. The bits
+    /// beyond the last address have no meaning.
+    pub(crate) down: u128,
     /// The addresses that have not been up since they were added, and are not forced up, as such a mask.
     pub(crate) never_up: u128,
     /// The addresses in `never_up` that come from an inventory. They are never served, and raise no alerts.
@@ -237,6 +240,7 @@ impl Snapshot {
                     fail_open_sets: None,
                     slots,
                     drained_but_up: assignment.overrides.drained,
+                    down: 0,
                     never_up: 0,
                     starting: 0,
                     failback_pending: None,

@@ -166,6 +166,9 @@ pub struct TrafficShiftKey {
     pub gets: String,
     /// A cluster that the clients prefer over `to` and that could serve them.
     pub idle: Option<IdleCluster>,
+    /// For clients that are not rerouted but get down nodes of `from`, another cluster that could serve them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unused: Option<IdleCluster>,
 }
 
 /// A cluster with healthy nodes that does not get the clients who prefer it.

@@ -11,7 +11,7 @@ use super::period::ClockReading;
 use crate::authority::impact::displaced::{
     ClientGroup, DisplacedClients, DisplacementReason, find_displacements,
 };
-use crate::authority::plan::{Plan, RoutingMap};
+use crate::authority::plan::RoutingMap;
 use crate::authority::snapshot::{ClusterPools, Snapshot, TargetState};
 use crate::steering::choose::{PoolAvailability, PoolStatus};
 use crate::steering::pool::PoolHealth;
@@ -62,20 +62,27 @@ struct PoolSummary {
     is_held_back: bool,
     /// Whether an override keeps healthy nodes out of rotation.
     is_idle: bool,
+    /// The addresses that are down, but only while a service recovers from an outage of all its clusters. Its
+    /// answers may then contain both healthy and down nodes.
+    down_during_recovery: u128,
     health: Option<Arc<PoolHealth>>,
 }
 
 impl PoolSummary {
     /// Summarizes each of a cluster's pools (its addresses in one family under one health check), keeping
     /// only the state that can shift clients to other clusters.
-    fn for_cluster<'p>(plan: &'p Plan, cluster: &'p ClusterPools) -> impl Iterator<Item = PoolSummary> {
+    fn for_cluster<'p>(
+        snapshot: &'p Snapshot,
+        cluster: &'p ClusterPools,
+    ) -> impl Iterator<Item = PoolSummary> {
         let is_overridden = cluster.overrides.iter().any(Option::is_some);
-        plan.pool_kinds.iter().zip(&cluster.pools).map(move |(kind, live)| PoolSummary {
+        snapshot.plan.pool_kinds.iter().zip(&cluster.pools).map(move |(kind, live)| PoolSummary {
             pool: live.pool,
             is_held_back: live.failback_pending.is_some(),
             is_idle: is_overridden
                 && matches!(live.pool.status, PoolStatus::Drained | PoolStatus::Withdrawn)
                 && cluster.member_mask_where(kind.family, TargetState::is_up) != 0,
+            down_during_recovery: if snapshot.recovering.is_empty() { 0 } else { live.down },
             health: live.health.clone(),
         })
     }
@@ -111,8 +118,7 @@ impl TrafficShiftTracker {
             self.configured_audience_count = self.audiences.len();
         }
         let clusters = snapshot.pools.iter().chain(snapshot.regional_pools.iter().flatten());
-        let pools: Vec<_> =
-            clusters.flat_map(|pools| PoolSummary::for_cluster(&snapshot.plan, pools)).collect();
+        let pools: Vec<_> = clusters.flat_map(|pools| PoolSummary::for_cluster(snapshot, pools)).collect();
         self.is_reranked |= last
             .as_ref()
             .is_some_and(|last| !Arc::ptr_eq(&last.rank_adjustments, &snapshot.rank_adjustments));
@@ -220,6 +226,8 @@ fn traffic_shift_key(
     displaced: &DisplacedClients,
 ) -> TrafficShiftKey {
     let name = |id: ClusterId| snapshot.plan.inventory.cluster(id).key.to_string();
+    let idle = displaced.idle_cluster.map(|(id, why)| IdleCluster { cluster: name(id), why });
+    let (idle, unused) = if displaced.to == Some(displaced.from) { (None, idle) } else { (idle, None) };
     TrafficShiftKey {
         services: audience.services.clone(),
         other_services: audience.unlisted_count,
@@ -228,6 +236,7 @@ fn traffic_shift_key(
         why: displaced.reason,
         to: displaced.to.map(name),
         gets: displaced.outcome.into(),
-        idle: displaced.idle_cluster.map(|(id, why)| IdleCluster { cluster: name(id), why }),
+        idle,
+        unused,
     }
 }
