@@ -23,7 +23,7 @@ use steerdns_io::state::{MAX_HISTORY_BYTES, append_history, read_history_page};
 use crate::support::sim_server::{MemoryFiles, SimServer};
 
 /// 2027-01-15 08:00 UTC, as Unix time in milliseconds.
-const START_MS: u64 = 1_800_000_000_000;
+pub(crate) const START_MS: u64 = 1_800_000_000_000;
 const ALL_TIME: ReportPeriod = ReportPeriod { since_ms: 0, until_ms: u64::MAX };
 
 fn secs(seconds: u64) -> Duration {
@@ -61,16 +61,20 @@ fn config_files(sin_keys: &str) -> MemoryFiles {
 }
 
 /// A simulated server whose snapshots are recorded as history entries.
-struct RecordedServer {
-    sim: SimServer,
+pub(crate) struct RecordedServer {
+    pub(crate) sim: SimServer,
     outages: OutageTracker,
-    moves: TrafficShiftTracker,
-    entries: Vec<HistoryEntry>,
+    pub(crate) moves: TrafficShiftTracker,
+    pub(crate) entries: Vec<HistoryEntry>,
 }
 
 impl RecordedServer {
     fn new(files: &MemoryFiles) -> RecordedServer {
-        let mut sim = SimServer::start(files).unwrap();
+        RecordedServer::from_sim(SimServer::start(files).unwrap())
+    }
+
+    /// Brings all nodes of a newly started server up, and records its first snapshot.
+    pub(crate) fn from_sim(mut sim: SimServer) -> RecordedServer {
         sim.bring_all_up();
         let (outages, moves, entries) = Default::default();
         let mut recorded = RecordedServer { sim, outages, moves, entries };
@@ -78,7 +82,8 @@ impl RecordedServer {
         recorded
     }
 
-    fn record_snapshot(&mut self) {
+    /// Appends to the history what has changed since the last call, and a heartbeat.
+    pub(crate) fn record_snapshot(&mut self) {
         let now =
             ClockReading { instant: self.sim.now, unix_ms: START_MS + self.sim.uptime().as_millis() as u64 };
         let transitions = self.sim.changes.drain(..).flat_map(|changes| changes.verdicts);
@@ -117,7 +122,7 @@ impl RecordedServer {
     }
 
     /// Builds the report so far, from the serialized log lines.
-    fn build_report(&self) -> IncidentReport {
+    pub(crate) fn build_report(&self) -> IncidentReport {
         let lines = ServerLog { name: "ns1".into(), entries: self.entries.clone() }.to_json_lines();
         IncidentReport::from_logs(&ServerLog::parse_all(&lines), &[], period(0, self.sim.uptime().as_secs()))
     }
@@ -426,6 +431,92 @@ fn text_from_nodes_and_operators_is_escaped() {
     );
     let page = render_report_html(&document);
     assert!(page.contains("&lt;script&gt;x") && !page.contains("<script"), "{page}");
+}
+
+/// Returns the state of a move of clients from `from` to `to`, as every release writes it. The times are
+/// offsets in seconds from [`START_MS`].
+fn move_json((from, to): (&str, &str), since_secs: u64, at_secs: u64, share: f64) -> Value {
+    json!({
+        "kind": "move", "services": ["play.live.example.com."], "other_services": 0, "type": "A", "from": from,
+        "why": "down", "to": to, "gets": "answered", "idle": null, "since_ms": START_MS + since_secs * 1000,
+        "at_ms": START_MS + at_secs * 1000, "share": share, "added_ms": 100.0 * share,
+    })
+}
+
+#[test]
+fn countries_and_latency_describe_the_same_clients_as_the_share() {
+    let state = |at_secs, share| move_json(("lhr", "sjc"), 0, at_secs, share);
+    let countries = |country: &str, at_secs: Option<u64>| {
+        let mut entry = state(0, 0.0);
+        (entry["kind"], entry["countries"]) = (json!("countries"), json!([[country, 1.0]]));
+        entry["at_ms"] = json!(at_secs.map(|at_secs| START_MS + at_secs * 1000));
+        entry
+    };
+    let build_move = |countries: &[(u64, Value)]| {
+        let states = [(0, state(0, 0.01)), (20, state(20, 0.76)), (25, state(25, 0.0))];
+        let log = server_log("ns1", &[&states[..], countries].concat());
+        IncidentReport::from_logs(&[log], &[], period(0, 25)).moves.remove(0)
+    };
+    let shift = build_move(&[(25, countries("IS", Some(0))), (25, countries("GB", Some(20)))]);
+    assert_eq!(shift.countries, [("GB".to_owned(), 0.95), ("IS".to_owned(), 0.05)]);
+    assert!((shift.added_ms.unwrap() - 72.25).abs() < 1e-6, "{shift:?}");
+    // An earlier release recorded no query shares, and only the countries of the first moment.
+    let shift = build_move(&[(25, countries("IS", None))]);
+    assert!(shift.countries.is_empty() && shift.query_share.is_none(), "{shift:?}");
+    assert!((shift.mean_share - 0.16).abs() < 1e-6 && shift.share == 0.76, "{shift:?}");
+}
+
+#[test]
+fn query_shares_of_a_fleet_are_weighted_by_each_servers_query_rate() {
+    let log = |name: &str, queries_per_s: f64, query_share: f64| {
+        let mut started = move_json(("lhr", "iad"), 10, 10, 0.04);
+        started["query_share"] = json!(query_share);
+        let rate = json!({ "kind": "traffic", "queries_per_s": queries_per_s });
+        server_log(name, &[(0, rate), (10, started), (20, move_json(("lhr", "iad"), 10, 20, 0.0))])
+    };
+    let logs = [log("london", 100.0, 0.9), log("tokyo", 300.0, 0.1)];
+    let report = IncidentReport::from_logs(&logs, &[], period(0, 20));
+    assert!((report.summary.traffic.peak_share - 0.3).abs() < 1e-6, "{:?}", report.summary);
+    let markdown = build_report_document(&report, 0).to_markdown();
+    assert!(markdown.contains("| 10.0 s | lhr | iad | 30.0% of queries |"), "{markdown}");
+}
+
+#[test]
+fn report_has_five_summary_lines_one_chart_and_one_row_for_brief_moves() {
+    let mut entries = vec![(0, event_json("start")), (12, outage_json(10, 2, None))];
+    entries.push((12, move_json(("sin", "fra"), 12, 12, 0.3)));
+    for index in 0..40 {
+        let (from, since) = (format!("c{index}"), 20 + 4 * index);
+        entries.push((since, move_json((from.as_str(), "gru"), since, since, 0.1)));
+        entries.push((since + 2, move_json((from.as_str(), "gru"), since, since + 2, 0.0)));
+    }
+    entries.extend([(192, move_json(("sin", "fra"), 12, 192, 0.0)), (192, outage_json(10, 2, Some(192)))]);
+    entries.extend((22..=360).map(|index| (index * 10, event_json("alive"))));
+    let report = IncidentReport::from_logs(&[server_log("ns1", &entries)], &[], period(0, 3600));
+    let document = build_report_document(&report, 0);
+    let lines: Vec<String> =
+        document.summary.iter().map(|(label, text)| format!("{label}: {text}")).collect();
+    let expected = [
+        "Failure: 1 node in 1 cluster was down (sin).",
+        "Time: 2027-01-15 08:00:10 to 08:03:12 UTC (3 min 2 s).",
+        "Time to detect: Failed nodes were marked down within 2.0 s",
+        "Time to fail over: Removal from rotation took up to 2.0 s",
+        "Traffic affected: 34.4% of address space on average for 3 min 0 s, with a peak of 40.0% for 1 min 20 s.",
+    ];
+    assert!(
+        lines.len() == 5 && lines.iter().zip(expected).all(|(line, start)| line.starts_with(start)),
+        "{lines:#?}"
+    );
+    let row_count =
+        |title: &str| document.sections.iter().find(|section| section.title == title).unwrap().rows.len();
+    assert_eq!((report.moves.len(), row_count("Rerouted traffic")), (41, 2));
+    assert_eq!(row_count("Traffic affected over time"), 12);
+    let chart = document.chart.as_ref().unwrap();
+    let labels: Vec<&str> = chart.ticks.iter().map(|(_, label)| label.as_str()).collect();
+    assert_eq!(labels, ["08:01", "08:02", "08:03"], "the axis covers the incident, not the whole hour");
+    let page = render_report_html(&document);
+    assert_eq!(page.matches("<figure>").count(), 1);
+    assert!(page.contains(">08:02</text>") && page.contains(">sin: 1 node down</text>"), "{page}");
 }
 
 fn entry_line(ms: u64, message: &str) -> Vec<u8> {

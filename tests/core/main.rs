@@ -63,6 +63,7 @@ mod probe_properties;
 mod proxied_udp;
 mod quorum;
 mod replication;
+mod report_figures;
 mod rerank;
 mod scenarios;
 mod scheduled_overrides;

@@ -329,7 +329,6 @@ fn impacts_section(impacts: &[(Option<FailureDomain>, ImpactReport)]) -> ReportS
             kind.map_or("--kill".into(), |kind| format!("worst single {} failure", kind.as_str())),
             impact.summary(),
         ],
-        span: None,
         is_severe: impact.unanswered > 0.0 || impact.overloaded_clusters().next().is_some(),
     };
     let (title, columns) = ("Simulated drill".into(), vec!["Failure", "Impact"]);

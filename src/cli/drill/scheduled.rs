@@ -242,7 +242,7 @@ fn prepend_drill_results(
     let passed = outcome.faults.is_empty().then(|| "The drill passed.".to_owned());
     let rows = test_results.iter().map(|AlertTestResult { receiver, taken, why: reason }| {
         let cells = vec![receiver.clone(), reason.clone().unwrap_or_else(|| "delivered".into())];
-        ReportRow { cells, span: None, is_severe: !taken }
+        ReportRow { cells, is_severe: !taken }
     });
     let (title, columns) = ("Test alerts".into(), vec!["Receiver", "Result"]);
     let tests = ReportSection { title, columns, rows: rows.collect(), remarks: Vec::new() };
@@ -251,5 +251,6 @@ fn prepend_drill_results(
         title: format!("{} with drill results", report.title),
         findings: failed.chain(passed).chain(report.findings).collect(),
         sections: outcome.section.clone().into_iter().chain(tests).chain(report.sections).collect(),
+        ..report
     }
 }

@@ -35,9 +35,9 @@ const MAX_INPUT_BYTES: u64 = 16 * MAX_HISTORY_BYTES;
 
 /// Generate an incident report for a period within the last 7 days.
 ///
-/// The report covers node failures, failover times, rerouted traffic, avoidable rerouting, changes, alerts
-/// and notifications. A running server is not required. If the server is running and is a member of a fleet,
-/// the report also includes the other members' histories.
+/// The report starts with a five-line summary, followed by node failures, rerouted traffic, avoidable
+/// rerouting, changes, alerts and notifications. A running server is not required. If the server is running
+/// and is a member of a fleet, the report also includes the other members' histories.
 #[derive(Debug, clap::Args)]
 pub(crate) struct ReportArgs {
     /// Start of the period: `03:00` (UTC), `03:00+07:00`, `2027-01-10 03:00`, or `2h` for two hours ago
@@ -67,7 +67,7 @@ pub(crate) struct ReportArgs {
 enum ReportFormat {
     /// Markdown, for tickets and wikis
     Markdown,
-    /// Self-contained HTML page with a timeline
+    /// Self-contained HTML page with a timeline chart
     Html,
     /// Machine-readable JSON
     Json,
@@ -106,9 +106,9 @@ impl ReportArgs {
         })
     }
 
-    /// Gathers the recorded health changes and traffic shifts of `period` for an incident report. Depending on
-    /// the options, reads this server's history from disk, reads the paths given with `--with`, and fetches
-    /// the histories of the other servers in the fleet.
+    /// Gathers the recorded health changes and traffic shifts of `period` for an incident report. Depending
+    /// on the options, reads this server's history from disk, reads the paths given with `--with`, and
+    /// fetches the histories of the other servers in the fleet.
     fn collect_histories(&self, period: ReportPeriod) -> Result<HistoryCollection, String> {
         let mut histories = HistoryCollection::new(period);
         if self.only {

@@ -63,10 +63,10 @@ impl MoveLocator {
                     let Some((_, by_list)) = cache.iter().find(|cached| is_same_map(cached)) else {
                         continue;
                     };
-                    let TrafficShiftState { key, since_ms, .. } = moved;
+                    let TrafficShiftState { key, since_ms, at_ms, .. } = moved;
                     let countries = top_countries(by_list, &lists);
                     history.record(HistoryEvent::Countries(
-                        TrafficShiftCountries { key, since_ms, countries }.into(),
+                        TrafficShiftCountries { key, since_ms, at_ms: Some(at_ms), countries }.into(),
                     ));
                 }
             }

@@ -5,12 +5,13 @@
 use std::collections::VecDeque;
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::thread::JoinHandle;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use super::countries::MoveLocator;
 use super::{HistoryCounters, HistoryWriter};
 use crate::context::ServerContext;
 use crate::process::threads::{lower_thread_priority, spawn_named};
+use crate::stats::ServerStats;
 use steerdns_config::server::ServerConfig;
 use steerdns_core::authority::publisher::changes::StateChanges;
 use steerdns_core::authority::snapshot::Snapshot;
@@ -35,6 +36,8 @@ const MAX_QUEUED_FAILURES: usize = 100_000;
 /// Ongoing outages and moves are recorded again after this many bytes, so that they survive the deletion of
 /// older files.
 const CHECKPOINT_INTERVAL_BYTES: u64 = MAX_HISTORY_BYTES / 2;
+/// The minimum time between two readings of the answer counters, each of which sums those of all threads.
+const MIN_COUNT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A handle that sends snapshots to the recorder thread.
 #[derive(Debug)]
@@ -82,6 +85,8 @@ impl RecorderHandle {
         let inbox = Arc::<RecorderInbox>::default();
         let recorder = HistoryRecorder {
             history: Arc::clone(history),
+            stats: Arc::clone(stats),
+            last_count: None,
             locator: MoveLocator::start(history, stats, state.clone()),
             outages: OutageTracker::default(),
             moves: TrafficShiftTracker::default(),
@@ -134,6 +139,9 @@ impl RecorderHandle {
 /// The state of the recorder thread.
 struct HistoryRecorder {
     history: Arc<HistoryWriter>,
+    stats: Arc<ServerStats>,
+    /// When the answer counters were last read.
+    last_count: Option<Instant>,
     locator: MoveLocator,
     outages: OutageTracker,
     moves: TrafficShiftTracker,
@@ -189,6 +197,9 @@ impl HistoryRecorder {
     /// Writes to the history the traffic moves (clients shifting between clusters) whose start, change or end
     /// is due to be reported at `now`. Queues a lookup of their clients' countries.
     fn record_due_moves(&mut self, now: ClockReading) {
+        if self.moves.next_scan_at().is_some_and(|due| due <= now.instant) {
+            self.count_answers(Instant::now());
+        }
         for TrafficShiftChange { state, clients } in self.moves.poll_changes(now) {
             self.history.record(HistoryEvent::Move(state.clone().into()));
             if let Some(clients) = clients {
@@ -197,12 +208,24 @@ impl HistoryRecorder {
         }
     }
 
+    /// Reads how many answers have sent clients to each cluster, from which traffic moves between clusters
+    /// get their share of queries. Also writes the query rate to the history when that is due.
+    fn count_answers(&mut self, now: Instant) {
+        if self.last_count.is_some_and(|last| now < last + MIN_COUNT_INTERVAL) {
+            return;
+        }
+        self.last_count = Some(now);
+        let rate = self.moves.record_answer_counts(self.stats.steered_answers_with_reasons(), now);
+        self.history.record_all(rate.map(|queries_per_s| HistoryEvent::Traffic { queries_per_s }));
+    }
+
     /// Writes a heartbeat entry to the history when one is due. Also repeats all ongoing outages and traffic
     /// moves between clusters if their earlier entries are old or may have been lost.
     fn write_periodic_entries(&mut self, now: Instant) {
         if now >= self.last_heartbeat + HISTORY_HEARTBEAT_INTERVAL {
             self.last_heartbeat = now;
             self.history.record(HistoryEvent::Alive);
+            self.count_answers(now);
         }
         let ((checkpoint_at, before), counters) = (self.last_checkpoint, self.history.counters());
         let has_lost = counters.gaps > before.gaps;

@@ -51,6 +51,7 @@ use steerdns_core::observability::alert::segment_mismatch::SegmentMismatches;
 use steerdns_core::observability::alert::signing::SigningFault;
 use steerdns_core::observability::alert::unlocated::AnswerCounts;
 use steerdns_core::observability::status::{DrainTracker, SteeringDrainTiming};
+use steerdns_core::steering::choose::ChoiceReason;
 use steerdns_core::steering::rerank::RankAdjustments;
 use steerdns_core::steering::service::ServiceId;
 use steerdns_core::topology::cluster::{AnswerCounterId, IpFamily};
@@ -439,6 +440,13 @@ impl ServerStats {
             all_counters.iter().map(|counters| counters.by_location[index].count()).sum::<u64>()
         });
         AnswerCounts { steered: located + unlocated, unlocated }
+    }
+
+    /// Returns how many answers have been steered to a cluster since startup, for each counter ID (a service
+    /// and a cluster) and each reason for choosing that cluster. Omits zero counts.
+    pub(crate) fn steered_answers_with_reasons(&self) -> HashMap<(AnswerCounterId, ChoiceReason), u64> {
+        let totals = QueryTotals::new(&lock_ignore_poison(&self.query_counters));
+        totals.steered_counts().map(|(id, reason, count)| ((id, reason), count)).collect()
     }
 
     /// Returns how many queries were dropped because the queue of the slow path, which handles expensive work

@@ -128,6 +128,28 @@ fn an_outage_is_reported_after_the_server_is_killed() {
 }
 
 #[test]
+fn a_move_gets_its_share_of_the_queries_that_the_server_counted() {
+    let mut fixture = ServerFixture::new();
+    let server = fixture.start_warm_server();
+    // The server reads its counters whenever routing changes, so drain a cluster that these clients do not
+    // use.
+    wait_until("the queries are counted", || {
+        (0..100).for_each(|_| _ = resolve_play(&server, SINGAPORE));
+        server.cli_stdout(&["drain", "fra", "--why", "test"]);
+        server.cli_stdout(&["clear", "fra"]);
+        run_report(&fixture, &["--format", "log"]).contains("queries_per_s")
+    });
+    fixture.backends[..2].iter_mut().for_each(|backend| backend.close());
+    let find_move = || {
+        let report = run_json_report(&fixture, &[]);
+        report["moves"].as_array().unwrap().iter().find(|shift| shift["from"] == "sin").cloned()
+    };
+    wait_until("the move is recorded", || find_move().is_some());
+    let shift = find_move().unwrap();
+    assert!(shift["query_share"].as_f64().unwrap() > shift["share"].as_f64().unwrap(), "{shift:#}");
+}
+
+#[test]
 fn an_unwritable_history_blocks_nothing_and_is_written_later() {
     let mut fixture = ServerFixture::new();
     fs::create_dir(fixture.path("state")).unwrap();

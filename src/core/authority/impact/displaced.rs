@@ -21,6 +21,7 @@ use crate::health::verdict::DRILL_LAYER;
 use crate::steering::choose::{ChoiceReason, ClusterChoice, PoolStatus};
 use crate::steering::client::AddressSource;
 use crate::steering::client_classes::RankedList;
+use crate::steering::compile::PolicyMap;
 use crate::steering::service::AllDownAction;
 use crate::steering::slots::SLOTS;
 use crate::topology::cluster::{ClusterId, IpFamily};
@@ -68,6 +69,9 @@ pub struct ClientGroup {
     pub unlisted_count: usize,
     /// The total demand of the services.
     pub demand: f64,
+    /// The offsets of the services' rows in [`Plan::counter_ids`], each with the number of the group's names
+    /// whose answers that row counts.
+    pub(crate) counter_rows: BTreeMap<u32, usize>,
     /// For dynamic names, the nodes of one of them.
     nodes: Option<Arc<NodeSet>>,
 }
@@ -88,12 +92,14 @@ impl ClientGroup {
                     services: Vec::new(),
                     unlisted_count: 0,
                     demand: 0.0,
+                    counter_rows: BTreeMap::new(),
                     nodes: None,
                 });
                 groups.len() - 1
             });
             let service = &plan.services[route.service.0 as usize];
             groups[index].demand += service.demand;
+            *groups[index].counter_rows.entry(route.counter_offset).or_default() += 1;
             match &mut groups[index] {
                 full if full.services.len() == LISTED_NAMES_MAX => full.unlisted_count += 1,
                 group => group.services.push(service.owner.to_string()),
@@ -114,6 +120,7 @@ impl ClientGroup {
             services: names.iter().map(ToString::to_string).collect(),
             unlisted_count: count - names.len(),
             demand: snapshots[0].plan.services[route.service.0 as usize].demand * count as f64 / total as f64,
+            counter_rows: BTreeMap::from([(route.counter_offset, count)]),
             nodes: Some(nodes),
         };
         groups.into_iter().take(DYNAMIC_GROUPS_MAX).map(to_group).collect()
@@ -123,6 +130,20 @@ impl ClientGroup {
     /// or names gives its clients, with the node health in `snapshot`.
     pub(crate) fn view<'s>(&'s self, snapshot: &'s Snapshot) -> ServiceView<'s> {
         ServiceView { snapshot, route: &self.route, nodes: self.nodes.as_deref() }
+    }
+
+    /// Returns, for each cluster that is the first choice of some of these clients, their share of the
+    /// address space.
+    pub(crate) fn home_shares(&self, snapshot: &Snapshot) -> BTreeMap<ClusterId, f64> {
+        let service = self.view(snapshot);
+        let policy_map = &snapshot.plan.maps[usize::from(self.route.map)].policy_map;
+        let mut shares = BTreeMap::new();
+        for (list, list_index) in policy_map.lists.iter().zip(0..) {
+            if let Some(home) = list.clusters.iter().find(|id| service.has_nodes(**id)) {
+                *shares.entry(*home).or_insert(0.0) += list_address_share(policy_map, list_index);
+            }
+        }
+        shares
     }
 
     /// Returns the clusters whose down nodes are served to some of these clients because no cluster available
@@ -174,11 +195,7 @@ pub fn find_displacements(snapshot: &Snapshot, client_groups: &[ClientGroup]) ->
         let policy_map = &snapshot.plan.maps[usize::from(service.route.map)].policy_map;
         let chooser = SlotAssigner::from_service(service);
         for (list, list_index) in policy_map.lists.iter().zip(0..) {
-            let family_share = |family: IpFamily| {
-                policy_map.list_weights[family as usize].get(list_index as usize).map_or(0.0, |share| *share)
-            };
-            let share = ClientShare { v4: family_share(IpFamily::V4), v6: family_share(IpFamily::V6) }
-                .combined_share([true, true]);
+            let share = list_address_share(policy_map, list_index);
             let has_nodes = |id: &&ClusterId| service.has_nodes(**id);
             let Some(&from) = list.clusters.iter().find(has_nodes).filter(|_| share > 0.0) else { continue };
             let clients = ListClients::new(service, (list, list_index), &clusters);
@@ -219,6 +236,16 @@ pub fn find_displacements(snapshot: &Snapshot, client_groups: &[ClientGroup]) ->
         }
     }
     displacements.into_values().map(|(displacement, _)| displacement).collect()
+}
+
+/// Returns the share of the client address space that gets the cluster preference list with `list_index` in
+/// `policy_map`. IPv4 and IPv6 each count for half.
+fn list_address_share(policy_map: &PolicyMap, list_index: u32) -> f64 {
+    let family_share = |family: IpFamily| {
+        policy_map.list_weights[family as usize].get(list_index as usize).map_or(0.0, |share| *share)
+    };
+    ClientShare { v4: family_share(IpFamily::V4), v6: family_share(IpFamily::V6) }
+        .combined_share([true, true])
 }
 
 /// Node state that a cluster's pools do not expose.
@@ -305,8 +332,8 @@ impl<'s> ListClients<'s> {
         assignments
     }
 
-    /// Returns whether the clients in `slot` (one of 64 equal shares) get a node that is down when cluster `id`
-    /// is served regardless of its health (fail open).
+    /// Returns whether the clients in `slot` (one of 64 equal shares) get a node that is down when cluster
+    /// `id` is served regardless of its health (fail open).
     fn has_down_node_in_answer(&self, id: ClusterId, slot: u8) -> bool {
         let ServiceView { snapshot, route, .. } = self.service;
         if self.service.cluster_state(self.pools, id).pool.status == PoolStatus::Down {
@@ -327,8 +354,8 @@ impl<'s> ListClients<'s> {
         })
     }
 
-    /// Returns whether the service has just recovered from an outage of all its clusters, and keeps the answers
-    /// of that outage while the first clusters to recover wait for the others.
+    /// Returns whether the service has just recovered from an outage of all its clusters, and keeps the
+    /// answers of that outage while the first clusters to recover wait for the others.
     fn is_service_recovering(&self) -> bool {
         let ServiceView { snapshot, route, .. } = self.service;
         route.all_down != AllDownAction::ServFail

@@ -9,8 +9,12 @@ use crate::base::markdown::escape_markup;
 pub struct ReportDocument {
     /// The title.
     pub title: String,
-    /// The findings, a sentence or two each.
+    /// What a reader must know before the summary, such as a drill's result or that data is missing.
     pub findings: Vec<String>,
+    /// The lines of the summary, each a label and a few sentences.
+    pub summary: Vec<(&'static str, String)>,
+    /// The timeline chart, or `None` if there was no incident. Markdown has its figures in a table instead.
+    pub chart: Option<ReportChart>,
     /// The sections, in order.
     pub sections: Vec<ReportSection>,
 }
@@ -33,10 +37,61 @@ pub struct ReportSection {
 pub struct ReportRow {
     /// A cell for each column.
     pub cells: Vec<String>,
-    /// When the row's subject started and ended, in Unix milliseconds, for a timeline.
-    pub span: Option<(u64, u64)>,
     /// Whether the row reports a missed detection deadline, or a failure that needs to be fixed.
     pub is_severe: bool,
+}
+
+/// A timeline: the affected share of traffic above rows of bars, on one time axis. Horizontal positions range
+/// from 0 at the left edge to 1 at the right.
+#[derive(Clone, Debug, PartialEq)]
+pub struct ReportChart {
+    /// The title of the vertical axis, which says what the shares are shares of.
+    pub share_label: String,
+    /// The share at the top of the vertical axis.
+    pub top_share: f64,
+    /// The affected share, as consecutive steps.
+    pub steps: Vec<ReportChartStep>,
+    /// The rows of bars, from top to bottom.
+    pub lanes: Vec<ReportChartLane>,
+    /// The title of the time axis: its range and time zone.
+    pub time_label: String,
+    /// The position and the label of each mark on the time axis.
+    pub ticks: Vec<(f64, String)>,
+}
+
+/// The affected share of traffic between two positions of a [`ReportChart`].
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct ReportChartStep {
+    /// Where the step starts.
+    pub left: f64,
+    /// Where the step ends.
+    pub right: f64,
+    /// The share that did not get healthy nodes of its preferred cluster.
+    pub affected_share: f64,
+    /// The share that got down nodes or no answer, which is included in `affected_share`.
+    pub failed_share: f64,
+}
+
+/// A row of bars in a [`ReportChart`].
+#[derive(Clone, Debug, PartialEq)]
+pub struct ReportChartLane {
+    /// The text above the bars.
+    pub label: String,
+    /// What the bars stand for.
+    pub kind: ReportLaneKind,
+    /// The left and the right position of each bar. They are equal for an instant.
+    pub bars: Vec<(f64, f64)>,
+}
+
+/// What the bars of a [`ReportChartLane`] stand for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReportLaneKind {
+    /// Times in which nodes were down.
+    Failures,
+    /// Instants, such as changes or alerts.
+    Events,
+    /// Times for which a server's history is missing.
+    Gaps,
 }
 
 impl ReportDocument {
@@ -44,7 +99,10 @@ impl ReportDocument {
     pub fn to_markdown(&self) -> String {
         let mut out = format!("# {}\n\n", escape_markup(&self.title));
         for finding in &self.findings {
-            let _ = writeln!(out, "- {}", escape_markup(finding));
+            let _ = writeln!(out, "> {}\n", escape_markup(finding));
+        }
+        for (label, text) in &self.summary {
+            let _ = writeln!(out, "- **{label}:** {}", escape_markup(text));
         }
         for section in &self.sections {
             let _ = writeln!(out, "\n## {}", escape_markup(&section.title));

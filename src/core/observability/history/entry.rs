@@ -84,6 +84,12 @@ pub enum HistoryEvent {
     Move(Box<TrafficShiftState>),
     /// The countries of the clients in a traffic shift.
     Countries(Box<TrafficShiftCountries>),
+    /// The server's recent query rate, by which a report weights its shares of queries against those of other
+    /// servers. Written once per minute while there are enough queries to estimate shares.
+    Traffic {
+        /// The steered queries per second.
+        queries_per_s: f64,
+    },
     /// An entry of the audit log.
     Change(Box<AuditSummary>),
     /// An event other than an operator's change.
@@ -171,6 +177,14 @@ pub struct TrafficShiftKey {
     pub unused: Option<IdleCluster>,
 }
 
+impl TrafficShiftKey {
+    /// Returns whether the clients get down nodes or SERVFAIL, as opposed to being rerouted to another
+    /// cluster or address family.
+    pub(super) fn is_failure(&self) -> bool {
+        !matches!(&*self.gets, "answered" | "nodata")
+    }
+}
+
 /// A cluster with healthy nodes that does not get the clients who prefer it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct IdleCluster {
@@ -190,8 +204,11 @@ pub struct TrafficShiftState {
     pub since_ms: u64,
     /// When `share` took effect.
     pub at_ms: u64,
-    /// The share of the services' clients that are moved; 0 ends the shift.
+    /// The share of the services' client address space that is moved; 0 ends the shift.
     pub share: f64,
+    /// The moved clients' share of all of the server's steered queries, if enough were counted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub query_share: Option<f64>,
     /// The mean increase in the clients' costs, in ms.
     pub added_ms: Option<f64>,
 }
@@ -205,6 +222,10 @@ pub struct TrafficShiftCountries {
     pub key: TrafficShiftKey,
     /// When the shift started.
     pub since_ms: u64,
+    /// When the shift started to consist of these clients. `None` in entries of earlier releases, which
+    /// describe only the start of the shift.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub at_ms: Option<u64>,
     /// The countries with the most clients, each with its share of them.
     pub countries: Vec<(String, f64)>,
 }

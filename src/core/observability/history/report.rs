@@ -10,6 +10,10 @@ use super::entry::{
 };
 use super::period::{ReportPeriod, WallTime};
 use super::server_log::{HistoryGap, LoggedInterval, ServerLog, ServerTimeline, TrafficShiftSummary};
+use super::summary::IncidentSummary;
+use super::traffic_impact::{
+    PhasedShift, ServerQueryWeight, ShiftPhase, TrafficImpact, mean_added_ms, mean_countries,
+};
 
 /// Identical entries from different servers are treated as one event if they are within this many ms.
 const DEDUP_WINDOW_MS: u64 = 15_000;
@@ -23,6 +27,8 @@ pub struct IncidentReport {
     pub until: WallTime,
     /// The servers whose logs were read.
     pub servers: Vec<String>,
+    /// The key figures.
+    pub summary: IncidentSummary,
     /// The times for which the logs are missing or incomplete.
     pub gaps: Vec<HistoryGap>,
     /// The nodes that were down.
@@ -37,6 +43,9 @@ pub struct IncidentReport {
     pub alerts: Vec<MergedEntry<AlertRecord>>,
     /// The notifications to receivers.
     pub notifications: Vec<MergedEntry<ReportNotification>>,
+    /// For each of `servers`, its weight in shares of queries.
+    #[serde(skip)]
+    pub(super) query_weights: Vec<ServerQueryWeight>,
 }
 
 /// A node that was down under one check, merged across its addresses and across the servers that detected it.
@@ -57,6 +66,8 @@ pub struct NodeFailure {
     /// When the last server removed the last address from rotation. `None` if an address stayed in rotation,
     /// or none was in rotation before.
     pub out: Option<WallTime>,
+    /// The longest time from an address's first failed probe until it was marked down.
+    pub detection_s: Option<f64>,
     /// The longest time from an address's first failed probe until its removal from rotation.
     pub removal_s: Option<f64>,
     /// The longest time from an address's last successful probe until its removal from rotation. This is an
@@ -90,14 +101,33 @@ pub struct TrafficShift {
     pub until: WallTime,
     /// Whether the shift ended at `until`.
     pub ended: bool,
-    /// The peak share of the services' clients that was moved.
+    /// The peak share of the services' client address space that was moved.
     pub share: f64,
+    /// How long the share of address space was at its peak.
+    pub peak_s: f64,
+    /// The time-weighted mean share of address space within the period.
+    pub mean_share: f64,
+    /// The peak share of all steered queries, or `None` if it was not recorded.
+    pub query_share: Option<f64>,
+    /// The time-weighted mean share of all steered queries within the period.
+    pub mean_query_share: Option<f64>,
     /// The mean increase in the clients' costs, in ms.
     pub added_ms: Option<f64>,
-    /// The countries with the most clients, each with its share of them.
+    /// The countries with the most clients, each with its share of them over the whole shift.
     pub countries: Vec<(String, f64)>,
     /// The servers that moved the clients.
     pub servers: BTreeSet<String>,
+    /// The times within the period in which each server moved a constant set of clients.
+    #[serde(skip)]
+    phases: Vec<ShiftPhase>,
+}
+
+impl TrafficShift {
+    /// Returns the shift's key and the times in which its clients stayed the same, from which shares over
+    /// time are computed.
+    pub(super) fn as_phased(&self) -> PhasedShift<'_> {
+        (&self.key, self.phases.as_slice())
+    }
 }
 
 /// An entry that one server logged, or that several servers logged identically.
@@ -158,13 +188,18 @@ impl IncidentReport {
             let author = change.from.strip_prefix("server ");
             change.done && logs.iter().any(|log| Some(&*log.name) == author && !log.entries.is_empty())
         };
+        let query_weights = weigh_servers(logs, &timelines, period);
+        let failures = collect_node_failures(&timelines, period);
+        let moves = collect_traffic_shifts(&timelines, &query_weights, period);
         IncidentReport {
             since,
             until,
             servers: logs.iter().map(|log| log.name.clone()).collect(),
+            summary: IncidentSummary::new(&failures, &moves, &query_weights),
+            query_weights,
             gaps,
-            failures: collect_node_failures(&timelines, period),
-            moves: collect_traffic_shifts(&timelines, period),
+            failures,
+            moves,
             changes: merge_entries(logs, period, |event| match event {
                 HistoryEvent::Change(change) if !is_replicated(change) => Some(AuditSummary::clone(change)),
                 _ => None,
@@ -189,6 +224,22 @@ impl IncidentReport {
             }),
         }
     }
+}
+
+/// Returns the weight of each server in a fleet's shares of queries, which is its mean query rate. If no
+/// server recorded its rate, all have the same weight. `timelines` has one entry for each of `logs`.
+fn weigh_servers(
+    logs: &[ServerLog],
+    timelines: &[(&str, ServerTimeline<'_>)],
+    period: ReportPeriod,
+) -> Vec<ServerQueryWeight> {
+    let rates: Vec<Option<f64>> = logs.iter().map(|log| log.mean_query_rate(period)).collect();
+    let default_weight = if rates.iter().any(Option::is_some) { 0.0 } else { 1.0 };
+    let weights = rates.into_iter().zip(timelines).map(|(rate, (_, timeline))| ServerQueryWeight {
+        weight: rate.unwrap_or(default_weight),
+        gaps: timeline.gaps.iter().map(|gap| (gap.since.0, gap.until.0)).collect(),
+    });
+    weights.collect()
 }
 
 /// What servers logged about one subject, as (start time, server name, interval).
@@ -250,6 +301,7 @@ fn summarize_node_failure(
 ) -> NodeFailure {
     let outages = || episode.iter().map(|(.., outage)| outage.value);
     let in_rotation = || outages().filter(|outage| !outage.was_out);
+    let detection_ms = |outage: &TargetOutage| Some(outage.down_ms.saturating_sub(outage.failed_ms?));
     let removal_ms = |outage: &TargetOutage| Some(outage.out_ms?.saturating_sub(outage.failed_ms?));
     let undetected_ms = |outage: &TargetOutage| Some(outage.out_ms?.saturating_sub(outage.alive_ms?));
     let is_late = |outage: &TargetOutage| {
@@ -273,6 +325,7 @@ fn summarize_node_failure(
             outages().map(|outage| outage.failed_ms.unwrap_or(outage.down_ms)).min().unwrap_or_default(),
         ),
         out: in_rotation().filter_map(|outage| outage.out_ms).max().filter(|_| !stayed).map(WallTime),
+        detection_s: in_rotation().filter_map(detection_ms).max().map(seconds),
         removal_s: in_rotation().filter_map(removal_ms).max().map(seconds),
         unseen_s: in_rotation().filter_map(undetected_ms).max().map(seconds),
         promise_s: outages().filter_map(|outage| outage.promise_ms).min().map(seconds),
@@ -289,6 +342,7 @@ fn summarize_node_failure(
 /// logged. Sorts them by start time, and then by descending fraction of clients affected.
 fn collect_traffic_shifts(
     timelines: &[(&str, ServerTimeline<'_>)],
+    query_weights: &[ServerQueryWeight],
     period: ReportPeriod,
 ) -> Vec<TrafficShift> {
     let mut by_key: BTreeMap<&TrafficShiftKey, ServerObservations<'_, TrafficShiftSummary>> = BTreeMap::new();
@@ -301,19 +355,28 @@ fn collect_traffic_shifts(
         let summaries = || episode.iter().map(|(.., shift)| &shift.value);
         let state = &summaries().max_by(|a, b| a.state.share.total_cmp(&b.state.share))?.state;
         let (until, ended) = episode_end(&episode, period);
+        let phases = episode.iter().flat_map(|(_, server, shift)| {
+            let index = timelines.iter().position(|(name, _)| name == server).unwrap_or_default();
+            shift.split_into_phases(index, period)
+        });
+        let phases: Vec<ShiftPhase> = phases.collect();
+        let phased = [(&state.key, phases.as_slice())];
+        let space = TrafficImpact::measure_address_space(&phased);
+        let queries = TrafficImpact::measure_queries(&phased, query_weights);
         Some(TrafficShift {
             key: state.key.clone(),
             since: WallTime(episode.first()?.0),
             until,
             ended,
             share: state.share,
-            added_ms: state.added_ms,
-            countries: summaries()
-                .map(|summary| &summary.countries)
-                .find(|countries| !countries.is_empty())
-                .cloned()
-                .unwrap_or_default(),
+            peak_s: space.peak_s,
+            mean_share: space.mean_share,
+            query_share: queries.as_ref().map(|queries| queries.peak_share),
+            mean_query_share: queries.as_ref().map(|queries| queries.mean_share),
+            added_ms: mean_added_ms(&phased),
+            countries: mean_countries(&phased),
             servers: episode_servers(&episode),
+            phases,
         })
     });
     let mut shifts: Vec<_> = shifts.collect();

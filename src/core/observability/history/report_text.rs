@@ -1,12 +1,17 @@
-//! Turns a [`IncidentReport`] into the findings and tables of a postmortem document.
+//! Turns an [`IncidentReport`] into the summary, chart and tables of a postmortem document.
+
+mod chart;
+mod shifts;
+mod summary;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::document::{ReportDocument, ReportRow, ReportSection};
-use super::entry::{DeliveryOutcome, TrafficShiftKey, format_actor};
+use super::entry::{DeliveryOutcome, format_actor};
 use super::period::WallTime;
-use super::report::{IncidentReport, NodeFailure, TrafficShift};
+use super::report::{IncidentReport, NodeFailure};
+use super::traffic_impact::ReportShareBasis;
 use crate::authority::impact::displaced::DisplacementReason;
 use crate::authority::impact::text::format_percent;
 use crate::observability::alert::message::format_rfc3339;
@@ -18,146 +23,41 @@ const MAX_TABLE_ROWS: usize = 200;
 const MAX_NAMES_PER_CELL: usize = 4;
 /// Failures in a cluster share a row if they start and end within this many ms of each other.
 const FAILURE_MERGE_WINDOW_MS: u64 = 5000;
-/// Traffic shifts of several services share a row if they start and end within this many ms of each other.
-const SHIFT_MERGE_WINDOW_MS: u64 = 2000;
 
 /// Builds the human-readable document for a report. Times are shown `utc_offset_secs` ahead of UTC.
 pub fn build_report_document(report: &IncidentReport, utc_offset_secs: i64) -> ReportDocument {
     let builder = ReportSectionBuilder { report, utc_offset_secs };
-    let zone = match utc_offset_secs {
-        0 => "UTC".to_owned(),
-        _ => format!(
-            "UTC{}{:02}:{:02}",
-            if utc_offset_secs < 0 { '-' } else { '+' },
-            utc_offset_secs.abs() / 3600,
-            utc_offset_secs.abs() / 60 % 60
-        ),
-    };
-    let shifts = group_similar(&report.moves, SHIFT_MERGE_WINDOW_MS, |shift| {
-        let TrafficShiftKey { from, why: reason, to, gets, idle, .. } = &shift.key;
-        ((from, reason, to, gets, idle), shift.since, shift.until)
-    });
-    let mut sections = vec![
+    let details = [
         builder.failures_section(),
-        builder.traffic_shifts_section(&shifts),
-        builder.avoidable_shifts_section(&shifts),
-    ];
-    sections.extend([
+        builder.traffic_shifts_section(),
+        builder.avoidable_shifts_section(),
         builder.changes_section(),
         builder.alerts_section(),
         builder.notifications_section(),
         builder.events_section(),
         builder.gaps_section(),
-    ]);
+    ];
+    // The summary is valid only outside the gaps.
+    let warning = (!report.gaps.is_empty()).then(|| {
+        format!(
+            "This report is incomplete because the history recorded by {} has {}. See the last section for \
+             details.",
+            format_name_list(report.servers.iter().cloned().collect()),
+            pluralize(report.gaps.len(), "data gap")
+        )
+    });
     ReportDocument {
         title: format!(
-            "Incident report ({} to {} {zone})",
+            "Incident report ({} to {} {})",
             builder.format_date_time(report.since),
-            builder.format_time(report.until)
+            builder.format_time(report.until),
+            builder.format_zone()
         ),
-        findings: summarize_findings(report),
-        sections,
+        findings: warning.into_iter().collect(),
+        summary: builder.summary_lines(),
+        chart: builder.build_chart(),
+        sections: builder.traffic_timeline_section().into_iter().chain(details).collect(),
     }
-}
-
-/// Returns the sentences at the top of an incident report that state its key findings, such as how many nodes
-/// were down.
-fn summarize_findings(report: &IncidentReport) -> Vec<String> {
-    let mut findings = Vec::new();
-    let count_nodes = |predicate: fn(&NodeFailure) -> bool| {
-        let failures = report.failures.iter().filter(|failure| predicate(failure));
-        failures.map(|failure| (&failure.cluster, &failure.node)).collect::<BTreeSet<_>>().len()
-    };
-    let clusters: BTreeSet<_> = report.failures.iter().map(|failure| &failure.cluster).collect();
-    findings.push(match count_nodes(|_| true) {
-        0 => "No nodes were down.".into(),
-        count => format!(
-            "{} in {} {} down.",
-            pluralize(count, "node"),
-            pluralize(clusters.len(), "cluster"),
-            if count == 1 { "was" } else { "were" }
-        ),
-    });
-    if let Some(slowest) =
-        report.failures.iter().filter_map(|failure| failure.removal_s).max_by(f64::total_cmp)
-    {
-        let deadline_note = match count_nodes(|failure| failure.late) {
-            0 => "No removal took longer than the configured time limit".into(),
-            count => {
-                format!("Removal of {} took longer than the configured time limit", pluralize(count, "node"))
-            }
-        };
-        findings.push(format!(
-            "The slowest removal from rotation took {slowest:.1} s, measured from the first failed probe. \
-             {deadline_note}."
-        ));
-    }
-    let stayed = count_nodes(|failure| failure.stayed);
-    findings.extend(
-        (stayed > 0).then(|| format!("{} remained in rotation while down.", pluralize(stayed, "node"))),
-    );
-    let describe_shifts = |predicate: fn(&TrafficShiftKey) -> bool, effect: &str| {
-        let shifts: Vec<&TrafficShift> = report.moves.iter().filter(|shift| predicate(&shift.key)).collect();
-        let from = format_name_list(shifts.iter().map(|shift| shift.key.from.clone()).collect());
-        (!shifts.is_empty()).then(|| {
-            format!(
-                "Clients normally served by {from} {effect} for a total of {}.",
-                format_duration_ms(total_shift_duration_ms(&shifts, report))
-            )
-        })
-    };
-    findings.extend(describe_shifts(
-        |key| !matches!(&*key.gets, "answered" | "nodata"),
-        "were sent to unhealthy nodes or received no answer",
-    ));
-    findings.extend(describe_shifts(
-        |key| key.gets == "nodata",
-        "were limited to one address family (IPv4 or IPv6)",
-    ));
-    findings.extend(describe_shifts(|key| key.gets == "answered", "were rerouted to other clusters"));
-    findings.extend(describe_shifts(
-        |key| key.idle.is_some(),
-        "were routed away from a closer cluster that was operational",
-    ));
-    findings.extend(report.moves.is_empty().then(|| "No clients were rerouted.".into()));
-    let count =
-        |outcome| report.notifications.iter().filter(|entry| entry.content.outcome == outcome).count();
-    let fired = report.alerts.iter().filter(|alert| alert.content.event == AlertEvent::Fired).count();
-    let (delivered, failed) =
-        (count(DeliveryOutcome::Delivered), report.notifications.len() - count(DeliveryOutcome::Delivered));
-    let failed =
-        if failed > 0 { format!(", {failed} failed (including temporary failures)") } else { String::new() };
-    findings.push(format!(
-        "{} fired; {} delivered{failed}.",
-        pluralize(fired, "alert"),
-        pluralize(delivered, "notification")
-    ));
-    let servers = format_name_list(report.servers.iter().cloned().collect());
-    match report.gaps.len() {
-        0 => findings
-            .push(format!("This report is based on the history recorded by {servers} and has no data gaps.")),
-        // This comes first, because the other findings are valid only outside the gaps.
-        count => findings.insert(
-            0,
-            format!(
-                "This report is incomplete because the history recorded by {servers} has {}. See the last \
-                 section for details.",
-                pluralize(count, "data gap")
-            ),
-        ),
-    }
-    findings
-}
-
-/// Returns how many ms of the report's period at least one of `shifts` was ongoing. `shifts` must be sorted
-/// by start time.
-fn total_shift_duration_ms(shifts: &[&TrafficShift], report: &IncidentReport) -> u64 {
-    let (mut total_ms, mut covered_until) = (0, report.since.0);
-    for shift in shifts {
-        total_ms += shift.until.0.saturating_sub(shift.since.0.max(covered_until));
-        covered_until = covered_until.max(shift.until.0);
-    }
-    total_ms
 }
 
 /// Groups items that have the same key, and that start and end within `within_ms` of the first item in the
@@ -231,7 +131,7 @@ impl ReportSectionBuilder<'_> {
                 format_interval_length(first.since, until, first.ended),
             ];
             self.build_row(
-                (first.since, until),
+                first.since,
                 cells,
                 failures().flat_map(|failure| &failure.servers),
                 is_late || first.stayed,
@@ -246,93 +146,6 @@ impl ReportSectionBuilder<'_> {
         section
     }
 
-    /// Builds the incident report's table of traffic shifts (periods in which clients did not get their
-    /// preferred cluster), with one row per group of similar shifts.
-    fn traffic_shifts_section(&self, groups: &[Vec<&TrafficShift>]) -> ReportSection {
-        let rows = groups.iter().map(|group| {
-            self.traffic_shift_row(
-                group,
-                format!("{} {}", group[0].key.from, describe_skip_reason(group[0].key.why)),
-            )
-        });
-        let mut section = self.build_section(
-            "Rerouted traffic",
-            &SHIFT_COLUMNS,
-            rows.collect(),
-            "No clients were rerouted.",
-        );
-        let note = "Percentages refer to each service's client IP address space. After a routing change, \
-     clients receive the new DNS answer within one TTL.";
-        section.remarks.extend((!groups.is_empty()).then(|| note.into()));
-        section
-    }
-
-    /// Builds the incident report's "Avoidable rerouting" table, of the periods in which clients bypassed a
-    /// nearer cluster that could have served them. Each of `groups` holds similar periods and yields at most
-    /// one row.
-    fn avoidable_shifts_section(&self, groups: &[Vec<&TrafficShift>]) -> ReportSection {
-        let rows = groups.iter().filter_map(|group| {
-            let idle = group[0].key.idle.as_ref()?;
-            Some(self.traffic_shift_row(
-                group,
-                format!("{} was operational but {}", idle.cluster, describe_skip_reason(idle.why)),
-            ))
-        });
-        self.build_section(
-            "Avoidable rerouting",
-            &SHIFT_COLUMNS,
-            rows.collect(),
-            "No clients were routed away from a cluster that could have served them.",
-        )
-    }
-
-    /// Builds the incident report's row for a non-empty group of similar traffic shifts (periods in which
-    /// clients did not get their preferred cluster). `reason` fills the "Reason" column.
-    fn traffic_shift_row(&self, group: &[&TrafficShift], reason: String) -> ReportRow {
-        let (first, shifts) = (group[0], || group.iter().copied());
-        let largest = shifts().max_by(|a, b| a.share.total_cmp(&b.share)).unwrap_or(first);
-        let until = shifts().map(|shift| shift.until).max().unwrap_or(first.until);
-        let countries = shifts()
-            .chain([largest])
-            .map(|item| &item.countries)
-            .rfind(|item| !item.is_empty())
-            .into_iter()
-            .flatten();
-        let countries: Vec<String> =
-            countries.map(|(country, share)| format!("{country} {:.0}%", share * 100.0)).collect();
-        let services = format_name_list(
-            shifts()
-                .flat_map(|shift| &shift.key.services)
-                .map(|name| name.trim_end_matches('.').into())
-                .collect(),
-        );
-        let types = format_name_list(shifts().map(|shift| shift.key.rtype.clone()).collect());
-        let others =
-            if shifts().any(|shift| shift.key.other_services > 0) { " and other services" } else { "" };
-        let to = match (&first.key.to, &*first.key.gets) {
-            (Some(to), "answered") => to.clone(),
-            (Some(to), _) => format!("unhealthy nodes in {to}"),
-            (None, "nodata") => "other address family (NODATA)".into(),
-            (None, _) => "no answer".into(),
-        };
-        let cells = vec![
-            format_interval_length(first.since, until, shifts().all(|shift| shift.ended)),
-            first.key.from.clone(),
-            to,
-            format_percent(largest.share),
-            countries.join(", "),
-            largest.added_ms.map_or("-".into(), |ms| format!("{ms:+.0} ms")),
-            reason,
-            format!("{services}{others} ({types})"),
-        ];
-        self.build_row(
-            (first.since, until),
-            cells,
-            shifts().flat_map(|shift| &shift.servers),
-            first.key.gets != "answered",
-        )
-    }
-
     /// Builds the incident report's table of the changes recorded in the audit log.
     fn changes_section(&self) -> ReportSection {
         let rows = self.report.changes.iter().map(|entry| {
@@ -345,7 +158,7 @@ impl ReportSectionBuilder<'_> {
                 change.parameters.clone(),
                 outcome,
             ];
-            self.build_row((entry.at, entry.at), cells, &entry.servers, false)
+            self.build_row(entry.at, cells, &entry.servers, false)
         });
         self.build_section(
             "Changes",
@@ -359,7 +172,7 @@ impl ReportSectionBuilder<'_> {
     fn alerts_section(&self) -> ReportSection {
         let rows = self.report.alerts.iter().map(|entry| {
             self.build_row(
-                (entry.at, entry.at),
+                entry.at,
                 vec![entry.content.alert.clone(), entry.content.summary.clone()],
                 &entry.servers,
                 false,
@@ -386,7 +199,7 @@ impl ReportSectionBuilder<'_> {
             };
             let cells = vec![notification.receiver.clone(), outcome, notification.about.summary.clone()];
             self.build_row(
-                (entry.at, entry.at),
+                entry.at,
                 cells,
                 &entry.servers,
                 notification.outcome != DeliveryOutcome::Delivered,
@@ -405,7 +218,7 @@ impl ReportSectionBuilder<'_> {
     fn events_section(&self) -> ReportSection {
         let rows = self.report.events.iter().map(|entry| {
             self.build_row(
-                (entry.at, entry.at),
+                entry.at,
                 vec![entry.content.kind.clone(), entry.content.what.clone()],
                 &entry.servers,
                 false,
@@ -424,9 +237,11 @@ impl ReportSectionBuilder<'_> {
     fn gaps_section(&self) -> ReportSection {
         let rows = self.report.gaps.iter().map(|gap| {
             let cells = vec![format_duration_ms(gap.until.0 - gap.since.0), gap.why.clone()];
-            self.build_row((gap.since, gap.until), cells, [&gap.server], true)
+            self.build_row(gap.since, cells, [&gap.server], true)
         });
-        self.build_section("Data gaps", &["Duration", "Reason"], rows.collect(), "The history has no gaps.")
+        let servers = format_name_list(self.report.servers.iter().cloned().collect());
+        let empty_text = format!("The history recorded by {servers} has no gaps.");
+        self.build_section("Data gaps", &["Duration", "Reason"], rows.collect(), &empty_text)
     }
 
     /// Returns whether the report involves several servers, in which case each row must name the servers that
@@ -441,7 +256,7 @@ impl ReportSectionBuilder<'_> {
     /// preference to others if the table is too long.
     fn build_row<'n>(
         &self,
-        (since, until): (WallTime, WallTime),
+        since: WallTime,
         mut cells: Vec<String>,
         servers: impl IntoIterator<Item = &'n String>,
         is_severe: bool,
@@ -450,7 +265,7 @@ impl ReportSectionBuilder<'_> {
         cells.extend(
             self.has_multiple_servers().then(|| format_name_list(servers.into_iter().cloned().collect())),
         );
-        ReportRow { cells, span: Some((since.0.max(self.report.since.0), until.0)), is_severe }
+        ReportRow { cells, is_severe }
     }
 
     /// Builds a section with at most [`MAX_TABLE_ROWS`] rows, keeping severe rows in preference to others.
@@ -482,6 +297,13 @@ impl ReportSectionBuilder<'_> {
         ReportSection { title: title.into(), columns, rows, remarks: remark.into_iter().collect() }
     }
 
+    /// Formats the report's time zone: `UTC` or `UTC+07:00`.
+    fn format_zone(&self) -> String {
+        let (sign, minutes) =
+            (if self.utc_offset_secs < 0 { '-' } else { '+' }, self.utc_offset_secs.abs() / 60);
+        if minutes == 0 { "UTC".into() } else { format!("UTC{sign}{:02}:{:02}", minutes / 60, minutes % 60) }
+    }
+
     /// Formats a time in the report's time zone: `2027-01-10 03:00:07`.
     fn format_date_time(&self, time: WallTime) -> String {
         let shifted =
@@ -499,10 +321,6 @@ impl ReportSectionBuilder<'_> {
         }
     }
 }
-
-/// The columns of the traffic shift tables.
-const SHIFT_COLUMNS: [&str; 8] =
-    ["Duration", "From", "To", "Clients", "Top countries", "Added latency", "Reason", "Services"];
 
 /// Returns why clients were routed past their preferred cluster, as a phrase to follow the cluster's name in
 /// an incident report, such as "was down".
@@ -538,6 +356,16 @@ fn format_duration_ms(ms: u64) -> String {
         seconds @ 60..3600 => format!("{} min {} s", seconds / 60, seconds % 60),
         seconds => format!("{} h {} min", seconds / 3600, seconds / 60 % 60),
     }
+}
+
+/// Formats a duration in seconds for display: `2.5 s`, `3 min 20 s`.
+fn format_secs(seconds: f64) -> String {
+    format_duration_ms((seconds * 1000.0).round() as u64)
+}
+
+/// Formats a share with what it is a share of: `46.0% of queries`, `4.1% of address space`.
+fn format_share(share: f64, basis: ReportShareBasis) -> String {
+    format!("{} of {}", format_percent(share), basis.label())
 }
 
 /// Formats a count with its noun: `1 node`, `2 nodes`.

@@ -9,6 +9,8 @@ use super::entry::{
     HISTORY_HEARTBEAT_INTERVAL, HistoryEntry, HistoryEvent, TargetOutage, TrafficShiftKey, TrafficShiftState,
 };
 use super::period::{ReportPeriod, WallTime, saturating_millis};
+use super::traffic_impact::ShiftPhase;
+use crate::authority::impact::displaced::DisplacementReason;
 
 /// How many consecutive [`HistoryEvent::Alive`] entries must be missing to count as a gap. A busy machine
 /// writes them late.
@@ -16,6 +18,9 @@ const MISSED_HEARTBEATS_FOR_GAP: u64 = 3;
 /// The clock is assumed to have been set back if an entry is older than its predecessor by more than this
 /// many ms.
 const CLOCK_STEP_BACK_MS: u64 = 2000;
+/// Earlier releases recorded countries only at the start of a traffic shift. They are assumed to apply while
+/// its share stays within this factor of the first one.
+const SAME_CLIENTS_FACTOR: f64 = 2.0;
 
 /// The history entries of one server, in the order in which it wrote them.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -51,6 +56,19 @@ impl ServerLog {
     pub fn parse(name: &str, lines: &[u8]) -> ServerLog {
         let entries = ServerLog::parse_all(lines).into_iter().flat_map(|log| log.entries);
         ServerLog { name: name.into(), entries: entries.collect() }
+    }
+
+    /// Returns the mean of the query rates, in steered queries per second, that the server recorded during or
+    /// just around `period`. Returns `None` if it recorded none.
+    pub(super) fn mean_query_rate(&self, period: ReportPeriod) -> Option<f64> {
+        let rates = self.entries.iter().filter_map(|entry| match entry.event {
+            HistoryEvent::Traffic { queries_per_s } if period.needs_entry("traffic", entry.ms) => {
+                Some(queries_per_s)
+            }
+            _ => None,
+        });
+        let rates: Vec<f64> = rates.collect();
+        (!rates.is_empty()).then(|| rates.iter().sum::<f64>() / rates.len() as f64)
     }
 
     /// Serializes this server's history log as JSON lines, starting with a line that names the server.
@@ -92,7 +110,48 @@ pub(super) struct TrafficShiftSummary {
     /// The last state that started before the end of the period, with `share` set to the peak during the
     /// period.
     pub(super) state: TrafficShiftState,
-    pub(super) countries: Vec<(String, f64)>,
+    /// All states before the end of the shift, by the time at which they took effect.
+    steps: BTreeMap<u64, LoggedShiftStep>,
+    /// The clients' countries, by the time from which they apply. An earlier release did not record that
+    /// time.
+    countries: BTreeMap<Option<u64>, Vec<(String, f64)>>,
+}
+
+/// The figures of one [`TrafficShiftState`].
+#[derive(Clone, Copy, Debug)]
+struct LoggedShiftStep {
+    share: f64,
+    query_share: Option<f64>,
+    added_ms: Option<f64>,
+}
+
+impl LoggedInterval<TrafficShiftSummary> {
+    /// Divides this traffic shift into the times within `period` in which its clients stayed the same.
+    /// `server` is the index of the server that logged it.
+    pub(super) fn split_into_phases(&self, server: usize, period: ReportPeriod) -> Vec<ShiftPhase> {
+        let TrafficShiftSummary { state, steps, countries } = &self.value;
+        let first_share = steps.values().next().map_or(0.0, |first| first.share);
+        let ends = steps.keys().skip(1).copied().chain([self.until_ms]);
+        let phases = steps.iter().zip(ends).filter_map(|((&at_ms, step), end_ms)| {
+            let since_ms = at_ms.max(period.since_ms);
+            let until_ms = end_ms.min(self.until_ms).min(period.until_ms);
+            // A slow start returns clients from all countries evenly.
+            let has_first_clients = state.key.why == DisplacementReason::SlowStart
+                || (1.0 / SAME_CLIENTS_FACTOR..=SAME_CLIENTS_FACTOR).contains(&(step.share / first_share));
+            let known = countries.range(..=Some(at_ms)).next_back();
+            let known = known.filter(|(recorded_ms, _)| recorded_ms.is_some() || has_first_clients);
+            (since_ms <= until_ms).then(|| ShiftPhase {
+                server,
+                since_ms,
+                until_ms,
+                share: step.share,
+                query_share: step.query_share,
+                added_ms: step.added_ms,
+                countries: known.map(|(_, countries)| countries.clone()).unwrap_or_default(),
+            })
+        });
+        phases.collect()
+    }
 }
 
 /// The outages, traffic shifts and gaps that one server's log shows for a period.
@@ -208,7 +267,7 @@ impl<'l> ServerTimeline<'l> {
             HistoryEvent::Move(state) => self.apply_shift_state(state, entry.ms),
             HistoryEvent::Countries(shift) => {
                 if let Some(interval) = self.shifts.get_mut(&(&shift.key, shift.since_ms)) {
-                    interval.value.countries.clone_from(&shift.countries);
+                    interval.value.countries.insert(shift.at_ms, shift.countries.clone());
                 }
             }
             _ => {}
@@ -219,13 +278,21 @@ impl<'l> ServerTimeline<'l> {
     /// preferred cluster), from a `state` that was logged at Unix time `ms`.
     fn apply_shift_state(&mut self, state: &'l TrafficShiftState, ms: u64) {
         let new_interval = || {
-            let value = TrafficShiftSummary { state: state.clone(), countries: Vec::new() };
+            let value = TrafficShiftSummary {
+                state: state.clone(),
+                steps: BTreeMap::new(),
+                countries: BTreeMap::new(),
+            };
             LoggedInterval { value, until_ms: ms, has_ended: false, is_truncated: false }
         };
         let interval = self.shifts.entry((&state.key, state.since_ms)).or_insert_with(new_interval);
         (interval.has_ended, interval.is_truncated) = (state.share <= 0.0, false);
         interval.until_ms = if interval.has_ended { state.at_ms } else { ms };
         let summary = &mut interval.value;
+        if state.share > 0.0 {
+            let TrafficShiftState { share, query_share, added_ms, .. } = *state;
+            summary.steps.insert(state.at_ms, LoggedShiftStep { share, query_share, added_ms });
+        }
         if state.share > 0.0 && state.at_ms <= self.period.until_ms {
             // A share that was superseded before the period does not count.
             let before = if state.at_ms <= self.period.since_ms { 0.0 } else { summary.state.share };

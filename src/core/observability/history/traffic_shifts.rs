@@ -1,21 +1,22 @@
 //! Tracks traffic shifts across snapshots, and reports each change. A traffic shift is a set of clients that
 //! do not get their preferred cluster.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::entry::{IdleCluster, TrafficShiftKey, TrafficShiftState};
 use super::outages::FailOpenPools;
 use super::period::ClockReading;
+use super::query_shares::QueryShareEstimator;
 use crate::authority::impact::displaced::{
     ClientGroup, DisplacedClients, DisplacementReason, find_displacements,
 };
 use crate::authority::plan::RoutingMap;
 use crate::authority::snapshot::{ClusterPools, Snapshot, TargetState};
-use crate::steering::choose::{PoolAvailability, PoolStatus};
+use crate::steering::choose::{ChoiceReason, PoolAvailability, PoolStatus};
 use crate::steering::pool::PoolHealth;
-use crate::topology::cluster::ClusterId;
+use crate::topology::cluster::{AnswerCounterId, ClusterId};
 
 /// How often shifts caused by load and path quality are scanned. They may change every second, and would
 /// crowd outages out of the log.
@@ -25,8 +26,11 @@ const DYNAMIC_SCAN_INTERVAL: Duration = Duration::from_secs(5);
 /// The delay before the next scan, per entry written. When hundreds of clusters fail in sequence, each
 /// failure moves the clients of all earlier ones.
 const PAUSE_PER_ENTRY: Duration = Duration::from_millis(5);
-/// A shift is logged again once its share has changed by this fraction.
+/// A share that follows load, path quality or query counts is logged again once it has changed by this
+/// fraction.
 const SHARE_CHANGE_THRESHOLD: f64 = 0.1;
+/// The same for a share that follows health and overrides, which is logged whenever it really changes.
+const ROUNDING_THRESHOLD: f64 = 1e-9;
 /// Shifts caused by load or path quality are ignored if they affect a smaller share of a service's clients
 /// than this.
 const MIN_RERANKED_SHARE: f64 = 0.001;
@@ -51,8 +55,9 @@ pub struct TrafficShiftTracker {
     are_names_stale: bool,
     /// When the last scan ran, and the delay after it.
     last_scan: Option<(Instant, Duration)>,
-    /// The ongoing shifts, as last reported.
-    ongoing: BTreeMap<TrafficShiftKey, TrafficShiftState>,
+    /// The ongoing shifts as last reported, each with the indexes of its clients' ranked lists.
+    ongoing: BTreeMap<TrafficShiftKey, (TrafficShiftState, Vec<u32>)>,
+    query_shares: QueryShareEstimator,
 }
 
 /// Everything about a pool that traffic shifts depend on.
@@ -93,7 +98,7 @@ impl PoolSummary {
 pub struct TrafficShiftChange {
     /// The new state of the shift.
     pub state: TrafficShiftState,
-    /// The affected clients, if the shift has just started.
+    /// The affected clients, if the shift has just started or now affects other clients.
     pub clients: Option<ShiftedClients>,
 }
 
@@ -132,6 +137,18 @@ impl TrafficShiftTracker {
         }
         (self.pools, self.changed_ms) = (pools, Some(time.unix_ms));
         self.rebuild_audiences(snapshot);
+    }
+
+    /// Records the number of steered answers since startup, by counter and by the reason for choosing the
+    /// cluster, from which later shifts get their share of queries. The new answers must have been given with
+    /// the routing of the last scan, so call this before [`TrafficShiftTracker::poll_changes`]. Returns the
+    /// steered queries per second whenever they are due to be written to the history.
+    pub fn record_answer_counts(
+        &mut self,
+        counts: HashMap<(AnswerCounterId, ChoiceReason), u64>,
+        now: Instant,
+    ) -> Option<f64> {
+        self.query_shares.record_counts(counts, now)
     }
 
     /// Regroups the names in dynamic (RFC 2136) zones so that the clients of each group choose the same
@@ -177,33 +194,49 @@ impl TrafficShiftTracker {
         if self.are_names_stale {
             self.rebuild_audiences(&snapshot);
         }
+        let has_health_changed = self.changed_ms.is_some();
         let at_ms = self.changed_ms.take().unwrap_or(now.unix_ms);
         let (mut ended, mut changes) = (std::mem::take(&mut self.ongoing), Vec::new());
-        for displaced in find_displacements(&snapshot, &self.audiences) {
-            if matches!(displaced.reason, DisplacementReason::Load | DisplacementReason::Quality)
-                && displaced.share < MIN_RERANKED_SHARE
-            {
+        let displacements = find_displacements(&snapshot, &self.audiences);
+        self.query_shares.set_routing(&snapshot, &self.audiences, &displacements);
+        for displaced in displacements {
+            let is_balanced =
+                matches!(displaced.reason, DisplacementReason::Load | DisplacementReason::Quality);
+            if is_balanced && displaced.share < MIN_RERANKED_SHARE {
                 continue;
             }
             let audience = &self.audiences[displaced.client_group];
             let (key, share) = (traffic_shift_key(&snapshot, audience, &displaced), displaced.share);
+            let query_share = self.query_shares.query_share(&snapshot.plan, audience, &displaced);
+            let lists: Vec<u32> = displaced.lists.iter().map(|(list, _)| *list).collect();
             let previous = ended.remove(&key);
-            if let Some(previous) = previous
-                .as_ref()
-                .filter(|previous| (share / previous.share - 1.0).abs() < SHARE_CHANGE_THRESHOLD)
-            {
-                self.ongoing.insert(key, previous.clone());
+            let has_same_lists = previous.as_ref().is_some_and(|(_, old_lists)| *old_lists == lists);
+            let since_ms = previous.as_ref().map_or(at_ms, |(old, _)| old.since_ms);
+            let is_unchanged = |(old, _): &(TrafficShiftState, Vec<u32>)| {
+                let has_same_clients = match has_health_changed && !is_balanced {
+                    true => has_same_lists && is_within(old.share, share, ROUNDING_THRESHOLD),
+                    false => is_within(old.share, share, SHARE_CHANGE_THRESHOLD),
+                };
+                has_same_clients
+                    && match (old.query_share, query_share) {
+                        (Some(old), Some(new)) => is_within(old, new, SHARE_CHANGE_THRESHOLD),
+                        (old, new) => old.is_some() == new.is_some(),
+                    }
+            };
+            if let Some(previous) = previous.filter(is_unchanged) {
+                self.ongoing.insert(key, previous);
                 continue;
             }
-            let since_ms = previous.as_ref().map_or(at_ms, |previous| previous.since_ms);
-            let state =
-                TrafficShiftState { key: key.clone(), since_ms, at_ms, share, added_ms: displaced.added_ms };
-            self.ongoing.insert(key, state.clone());
+            let added_ms = displaced.added_ms;
+            let state = TrafficShiftState { key: key.clone(), since_ms, at_ms, share, query_share, added_ms };
+            self.ongoing.insert(key, (state.clone(), lists));
             let map = Arc::clone(&snapshot.plan.maps[usize::from(audience.route.map)]);
-            let clients = previous.is_none().then_some(ShiftedClients { map, lists: displaced.lists });
+            let clients = (!has_same_lists).then_some(ShiftedClients { map, lists: displaced.lists });
             changes.push(TrafficShiftChange { state, clients });
         }
-        let ended = ended.into_values().map(|state| TrafficShiftState { at_ms, share: 0.0, ..state });
+        let ended = ended.into_values();
+        let ended =
+            ended.map(|(state, _)| TrafficShiftState { at_ms, share: 0.0, query_share: None, ..state });
         changes.extend(ended.map(|state| TrafficShiftChange { state, clients: None }));
         let pause = PAUSE_PER_ENTRY.saturating_mul(u32::try_from(changes.len()).unwrap_or(u32::MAX));
         (self.last_scan, self.is_reranked) = (Some((now.instant, pause.min(RERANK_SCAN_INTERVAL))), false);
@@ -213,8 +246,13 @@ impl TrafficShiftTracker {
     /// Returns the ongoing traffic shifts: groups of clients that currently do not get their preferred
     /// cluster.
     pub fn ongoing_shifts(&self) -> impl Iterator<Item = &TrafficShiftState> {
-        self.ongoing.values()
+        self.ongoing.values().map(|(state, _)| state)
     }
+}
+
+/// Returns whether the share `new` differs from `old` by at most the fraction `threshold` of `old`.
+fn is_within(old: f64, new: f64, threshold: f64) -> bool {
+    (new - old).abs() <= old * threshold
 }
 
 /// Builds the key that identifies a traffic shift (clients that do not get their preferred cluster) across

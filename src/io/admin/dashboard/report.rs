@@ -1,33 +1,31 @@
-//! Renders an incident report as one self-contained HTML file without scripts, so that it can be emailed or
-//! attached to a ticket.
+//! Renders an incident report as one self-contained HTML file without scripts, so that it can be emailed,
+//! printed or attached to a ticket.
+
+use std::fmt::Write as _;
 
 use maud::{DOCTYPE, Markup, PreEscaped, html};
 
 use super::render_attribution;
-use steerdns_core::observability::history::document::{ReportDocument, ReportRow, ReportSection};
+use steerdns_core::observability::history::document::{
+    ReportChart, ReportChartLane, ReportChartStep, ReportDocument, ReportLaneKind, ReportSection,
+};
 
 /// The report's Content Security Policy (CSP 3), which allows only inline styles.
 const CSP: &str = "default-src 'none'; style-src 'unsafe-inline'";
+const STYLESHEET: &str = include_str!("report.css");
 /// A cell up to this length is not wrapped, so that a number stays with its unit.
 const MAX_NOWRAP_BYTES: usize = 20;
-const STYLESHEET: &str = "\
-:root { color-scheme: light dark; --line: #8886; --bar: #3b7fb0; --bad: #d0453a; }
-body { margin: 0 auto; max-width: 110rem; padding: 1rem 1.5rem 3rem; font: 15px/1.45 system-ui, sans-serif; }
-footer { margin-top: 2rem; font-size: .87em; } h1 { font-size: 1.4rem; } h2 { font-size: 1.1rem; margin: 2rem 0 .5rem; }
-section { overflow-x: auto; } section p { margin: .5rem 0; opacity: .75; }
-table { border-collapse: collapse; width: 100%; font-size: .92em; font-variant-numeric: tabular-nums; }
-th, td { padding: .3rem .6rem; border-bottom: 1px solid var(--line); text-align: left; vertical-align: top; }
-td:first-child, td.short { white-space: nowrap; } .grave td:first-child { box-shadow: inset 3px 0 var(--bad); }
-.timeline { width: 14rem; min-width: 14rem; vertical-align: middle; }
-.timeline span { display: block; height: .6rem; min-width: 3px; background: var(--bar); print-color-adjust: exact; }
-.grave .timeline span { background: var(--bad); }
-";
+/// A cell beyond this length may wrap within a word, so that a URL or a long name fits on a printed page.
+const MAX_WORD_WRAP_BYTES: usize = 60;
+/// The space above the plot of shares, for its title, in pixels.
+const PLOT_TOP: usize = 24;
+/// The height of the plot of shares, in pixels.
+const PLOT_HEIGHT: usize = 150;
+/// The height of a row of bars with its label, in pixels.
+const LANE_HEIGHT: usize = 32;
 
-/// Renders an incident report as an HTML page. All tables share one timeline, which spans all of their rows.
+/// Renders an incident report as an HTML page: the summary, a timeline chart, and then the tables.
 pub fn render_report_html(document: &ReportDocument) -> String {
-    let spans = || document.sections.iter().flat_map(|section| &section.rows).filter_map(|row| row.span);
-    let timeline_ms =
-        (spans().map(|span| span.0).min().unwrap_or(0), spans().map(|span| span.1).max().unwrap_or(0));
     let page = html! {
         (DOCTYPE)
         html lang="en" {
@@ -39,9 +37,15 @@ pub fn render_report_html(document: &ReportDocument) -> String {
                 style { (PreEscaped(STYLESHEET)) }
             }
             body {
-                h1 { (document.title) }
-                ul { @for finding in &document.findings { li { (finding) } } }
-                @for section in &document.sections { (render_section(section, timeline_ms)) }
+                main {
+                    h1 { (document.title) }
+                    @for finding in &document.findings { p.finding { (finding) } }
+                    dl { @for (label, text) in &document.summary { dt { (label) } dd { (text) } } }
+                    @if let Some(chart) = &document.chart { (render_chart(chart)) }
+                    @for (index, section) in document.sections.iter().enumerate() {
+                        (render_section(section, index))
+                    }
+                }
                 (render_attribution())
             }
         }
@@ -49,37 +53,137 @@ pub fn render_report_html(document: &ReportDocument) -> String {
     page.into_string() + "\n"
 }
 
-/// Renders a section of an incident report as an HTML table and remarks. `timeline_ms` is the start and end
-/// of the timeline on which all sections draw their rows' time spans.
-fn render_section(section: &ReportSection, timeline_ms: (u64, u64)) -> Markup {
-    let has_timeline = section.rows.iter().any(|row| row.span.is_some());
+/// Renders an incident report's timeline as inline SVG. Horizontal positions are percentages and vertical
+/// ones are pixels, so the chart fills any width while its text keeps its size.
+fn render_chart(chart: &ReportChart) -> Markup {
+    let plot_height = if chart.steps.is_empty() { 0 } else { PLOT_TOP + PLOT_HEIGHT };
+    let axis_y = plot_height + chart.lanes.len() * LANE_HEIGHT + 8;
+    let grid_top = plot_height.min(PLOT_TOP);
+    let description =
+        format!("Timeline of the incident from {}. The tables contain the data.", chart.time_label);
     html! {
-        section {
-            h2 { (section.title) }
-            @if !section.rows.is_empty() {
-                table {
-                    thead { tr {
-                        @for column in &section.columns { th scope="col" { (column) } }
-                        @if has_timeline { th scope="col" { "Timeline" } }
-                    } }
-                    tbody { @for row in &section.rows { (render_row(row, timeline_ms)) } }
+        figure {
+            div.plot {
+                svg width="100%" height=(axis_y + 22) role="img" aria-label=(description) {
+                    @for (position, label) in &chart.ticks {
+                        @let x = format_position(*position);
+                        line x1=(x) x2=(x) y1=(grid_top) y2=(axis_y + 5) {}
+                        text x=(x) y=(axis_y + 18) text-anchor="middle" { (label) }
+                    }
+                    line.axis x1="0" x2="100%" y1=(axis_y) y2=(axis_y) {}
+                    @if !chart.steps.is_empty() { (render_share_plot(chart)) }
+                    @for (index, lane) in chart.lanes.iter().enumerate() {
+                        (render_lane(lane, plot_height + index * LANE_HEIGHT))
+                    }
                 }
             }
-            @for remark in &section.remarks { p { (remark) } }
+            figcaption {
+                span { (chart.time_label) }
+                @if !chart.steps.is_empty() {
+                    span { i.rerouted {} "Rerouted" }
+                    span { i.failed {} "Unhealthy nodes or no answer" }
+                }
+            }
         }
     }
 }
 
-/// Renders a row of an incident report table, with a bar for its time span on the timeline from `start_ms` to
-/// `end_ms`.
-fn render_row(row: &ReportRow, (start_ms, end_ms): (u64, u64)) -> Markup {
-    let percent = |ms: u64| 100.0 * ms as f64 / end_ms.saturating_sub(start_ms).max(1) as f64;
+/// Renders the upper part of an incident report's timeline: the affected share of traffic, with its axis.
+fn render_share_plot(chart: &ReportChart) -> Markup {
+    let rerouted = area_path(chart, |step| step.affected_share);
+    let failed = area_path(chart, |step| step.failed_share);
     html! {
-        tr.grave[row.is_severe] {
-            @for cell in &row.cells { td.short[cell.len() <= MAX_NOWRAP_BYTES] { (cell) } }
-            @if let Some((since, until)) = row.span {
-                @let (left, width) = (percent(since.saturating_sub(start_ms)), percent(until.saturating_sub(since)));
-                td.timeline { span style=(format!("margin-left:{left:.1}%;width:{width:.1}%")) {} }
+        text.label x="0" y="12" { (chart.share_label) " affected" }
+        @for half in 0..=2_usize {
+            @let y = PLOT_TOP + PLOT_HEIGHT - half * PLOT_HEIGHT / 2;
+            @let percent = (chart.top_share * 500.0 * half as f64).round() / 10.0;
+            line x1="0" x2="100%" y1=(y) y2=(y) {}
+            text x="-6" y=(y + 4) text-anchor="end" { (percent) "%" }
+        }
+        svg y=(PLOT_TOP) width="100%" height=(PLOT_HEIGHT) viewBox="0 0 1000 100" preserveAspectRatio="none" {
+            path.rerouted d=(rerouted) vector-effect="non-scaling-stroke" {}
+            path.failed d=(failed) vector-effect="non-scaling-stroke" {}
+        }
+    }
+}
+
+/// Returns the SVG path of the area under one `share` of the chart's steps, in a box 1000 wide and 100 high.
+/// The path omits the times in which the share is zero.
+fn area_path(chart: &ReportChart, share: fn(&ReportChartStep) -> f64) -> String {
+    let mut path = String::new();
+    for run in chart.steps.split(|step| share(step) <= 0.0) {
+        let Some(first) = run.first() else { continue };
+        let _ = write!(path, "M{:.1} 100", first.left * 1000.0);
+        for step in run {
+            let _ = write!(
+                path,
+                "V{:.1}H{:.1}",
+                100.0 - 100.0 * share(step) / chart.top_share,
+                step.right * 1000.0
+            );
+        }
+        path.push_str("V100Z");
+    }
+    path
+}
+
+/// Renders one labeled row of bars of an incident report's timeline, starting `top` pixels from its top.
+fn render_lane(lane: &ReportChartLane, top: usize) -> Markup {
+    let class = match lane.kind {
+        ReportLaneKind::Failures => "bars failures",
+        ReportLaneKind::Events => "bars events",
+        ReportLaneKind::Gaps => "bars gaps",
+    };
+    let middle = top + LANE_HEIGHT - 5;
+    html! {
+        text.label x="0" y=(middle - 9) { (lane.label) }
+        g class=(class) {
+            @for (left, right) in &lane.bars {
+                @let x = format_position(*left);
+                line x1=(x) x2=(format_position(*right)) y1=(middle) y2=(middle) {}
+                line.instant x1=(x) x2=(x) y1=(middle - 5) y2=(middle + 5) {}
+            }
+        }
+    }
+}
+
+/// Formats a horizontal position from 0 to 1 as an SVG percentage.
+fn format_position(position: f64) -> String {
+    format!("{:.2}%", position * 100.0)
+}
+
+/// Renders the section with `index` of an incident report as an HTML table and remarks. On a phone, a
+/// checkbox opens the table.
+fn render_section(section: &ReportSection, index: usize) -> Markup {
+    let (id, count) = (format!("section-{index}"), section.rows.len());
+    let count_label = format!("{count} {}", if count == 1 { "row" } else { "rows" });
+    let class = |cell: &str| match cell.len() {
+        ..=MAX_NOWRAP_BYTES => Some("short"),
+        length => (length > MAX_WORD_WRAP_BYTES).then_some("long"),
+    };
+    html! {
+        section {
+            h2 { (section.title) }
+            @if count > 0 {
+                input type="checkbox" id=(id) aria-label=(format!("{}: show {count_label}", section.title));
+                label for=(id) { (count_label) }
+            }
+            div.details {
+                @if count > 0 {
+                    table {
+                        thead { tr { @for column in &section.columns { th scope="col" { (column) } } } }
+                        tbody {
+                            @for row in &section.rows {
+                                tr.severe[row.is_severe] {
+                                    @for (cell, column) in row.cells.iter().zip(&section.columns) {
+                                        td class=[class(cell)] data-label=(column) { (cell) }
+                                    }
+                                }
+                            }
+                        }
+                    }
+                }
+                @for remark in &section.remarks { p { (remark) } }
             }
         }
     }

@@ -1,0 +1,207 @@
+//! The incident report's tables of traffic shifts: periods in which clients did not get healthy nodes of
+//! their preferred cluster.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{
+    ReportSectionBuilder, describe_skip_reason, format_duration_ms, format_name_list, format_secs,
+    format_share,
+};
+use crate::authority::impact::displaced::DisplacementReason;
+use crate::authority::impact::text::format_percent;
+use crate::observability::history::document::{ReportRow, ReportSection};
+use crate::observability::history::entry::{IdleCluster, TrafficShiftKey};
+use crate::observability::history::period::WallTime;
+use crate::observability::history::report::TrafficShift;
+use crate::observability::history::traffic_impact::{TrafficImpact, mean_added_ms, mean_countries};
+
+/// Similar shifts share a row if one starts within this many ms of the end of the other.
+const SHIFT_MERGE_GAP_MS: u64 = 60_000;
+/// Shifts that last less than this many seconds in total are brief, and share a row with other brief ones.
+const BRIEF_SHIFT_SECS: f64 = 10.0;
+/// A shift is not brief if it lasts this fraction of the longest one, so a short incident keeps its details.
+const BRIEF_SHIFT_FRACTION: f64 = 0.25;
+/// The maximum number of rows in the table of the affected share over time.
+const MAX_TIMELINE_ROWS: usize = 12;
+/// The columns of the traffic shift tables.
+const SHIFT_COLUMNS: [&str; 9] = [
+    "Duration",
+    "From",
+    "To",
+    "Average share",
+    "Peak share",
+    "Top countries",
+    "Added latency",
+    "Reason",
+    "Services",
+];
+
+/// A function that returns the text of a shift's "Reason" column.
+type ReasonFormatter = fn(&TrafficShiftKey) -> String;
+
+impl ReportSectionBuilder<'_> {
+    /// Builds the incident report's table of the affected share of traffic over time, which has the figures
+    /// of its chart. Returns `None` if no traffic was affected.
+    pub(super) fn traffic_timeline_section(&self) -> Option<ReportSection> {
+        let traffic = &self.report.summary.traffic;
+        let rows = traffic.split_into_intervals(MAX_TIMELINE_ROWS).into_iter().map(|interval| ReportRow {
+            cells: vec![
+                self.format_time(WallTime(interval.since_ms)),
+                format_duration_ms(interval.until_ms - interval.since_ms),
+                format_share(interval.mean_share, traffic.basis),
+                format_percent(interval.peak_share),
+                format_percent(interval.failed_peak_share),
+            ],
+            is_severe: interval.failed_peak_share > 0.0,
+        });
+        let section = ReportSection {
+            title: "Traffic affected over time".into(),
+            columns: vec![
+                "Time",
+                "Duration",
+                "Average share",
+                "Peak share",
+                "Peak share without a healthy node",
+            ],
+            rows: rows.collect(),
+            remarks: Vec::new(),
+        };
+        Some(section).filter(|section| !section.rows.is_empty())
+    }
+
+    /// Builds the incident report's table of all periods in which clients did not get healthy nodes of their
+    /// preferred cluster.
+    pub(super) fn traffic_shifts_section(&self) -> ReportSection {
+        let shifts: Vec<&TrafficShift> = self.report.moves.iter().collect();
+        let rows = self.traffic_shift_rows(&shifts, |key| {
+            let unused = key.unused.as_ref().map(|unused| format!("; {}", describe_idle_cluster(unused)));
+            format!("{} {}{}", key.from, describe_skip_reason(key.why), unused.unwrap_or_default())
+        });
+        let mut section =
+            self.build_section("Rerouted traffic", &SHIFT_COLUMNS, rows, "No clients were rerouted.");
+        let note = "A share of queries refers to all steered queries, and is estimated from the queries that \
+                    each cluster received before its clients moved. A share of address space refers to the \
+                    client IP addresses of the most affected service, and is shown if too few queries were \
+                    counted. Countries are shares of the moved address space. Clients receive a new DNS answer \
+                    within one TTL.";
+        section.remarks.extend((!shifts.is_empty()).then(|| note.into()));
+        section
+    }
+
+    /// Builds the incident report's "Avoidable rerouting" table, of the periods in which clients bypassed a
+    /// nearer cluster that could have served them.
+    pub(super) fn avoidable_shifts_section(&self) -> ReportSection {
+        let shifts: Vec<&TrafficShift> =
+            self.report.moves.iter().filter(|shift| shift.key.idle.is_some()).collect();
+        let rows = self.traffic_shift_rows(&shifts, |key| {
+            key.idle.as_ref().map(describe_idle_cluster).unwrap_or_default()
+        });
+        let empty_text = "No clients were routed away from a cluster that could have served them.";
+        let mut section = self.build_section("Avoidable rerouting", &SHIFT_COLUMNS, rows, empty_text);
+        section.remarks.extend((!shifts.is_empty()).then(|| {
+            format!(
+                "Clients were routed away from a closer cluster that was operational for a total of {}.",
+                format_secs(total_duration_secs(&shifts))
+            )
+        }));
+        section
+    }
+
+    /// Builds the table rows for `shifts`, in time order. Shifts share a row if they differ only in their
+    /// services, repeat within a minute, belong to one slow start, or are brief.
+    fn traffic_shift_rows(&self, shifts: &[&TrafficShift], format_reason: ReasonFormatter) -> Vec<ReportRow> {
+        let mut similar: BTreeMap<_, Vec<Vec<&TrafficShift>>> = BTreeMap::new();
+        for shift in shifts {
+            let key = &shift.key;
+            let to = key.to.as_ref().filter(|_| key.why != DisplacementReason::SlowStart);
+            similar.entry((&key.from, to, &key.gets, format_reason(key))).or_default().push(vec![*shift]);
+        }
+        let groups = similar.into_values().flat_map(merge_adjacent_groups);
+        let groups: Vec<_> = groups.map(|group| (total_duration_secs(&group), group)).collect();
+        let longest_secs = groups.iter().map(|(seconds, _)| *seconds).fold(0.0, f64::max);
+        let brief_secs = BRIEF_SHIFT_SECS.min(longest_secs * BRIEF_SHIFT_FRACTION);
+        // Clients that got no healthy node never share a row with those that were only rerouted.
+        let (mut rows, mut brief) = (Vec::new(), [Vec::new(), Vec::new()]);
+        for (seconds, group) in groups {
+            match seconds < brief_secs {
+                true => brief[usize::from(group[0].key.is_failure())].push(group),
+                false => rows.push(group),
+            }
+        }
+        rows.extend(brief.into_iter().flat_map(merge_adjacent_groups));
+        rows.sort_by_key(|group| group[0].since);
+        rows.iter().map(|group| self.traffic_shift_row(group, format_reason)).collect()
+    }
+
+    /// Builds one table row for a non-empty `group` of shifts that starts with the earliest. The duration,
+    /// shares, countries and latency all describe the group's clients within the report's period.
+    fn traffic_shift_row(&self, group: &[&TrafficShift], format_reason: ReasonFormatter) -> ReportRow {
+        let keys = || group.iter().map(|shift| &shift.key);
+        let phases: Vec<_> = group.iter().map(|shift| shift.as_phased()).collect();
+        let impact = TrafficImpact::measure(&phases, &self.report.query_weights);
+        let countries = mean_countries(&phases).into_iter();
+        let countries: Vec<String> =
+            countries.map(|(country, share)| format!("{country} {:.0}%", share * 100.0)).collect();
+        let services = keys().flat_map(|key| &key.services).map(|name| name.trim_end_matches('.').to_owned());
+        let services = format_name_list(services.collect());
+        let types = format_name_list(keys().map(|key| key.rtype.clone()).collect());
+        let others = if keys().any(|key| key.other_services > 0) { " and other services" } else { "" };
+        let reasons: BTreeSet<String> = keys().map(format_reason).collect();
+        let prefix = if reasons.len() > 1 { "brief moves: " } else { "" };
+        let suffix = if group.iter().all(|shift| shift.ended) { "" } else { " or longer" };
+        let cells = vec![
+            format!("{}{suffix}", format_secs(impact.duration_s)),
+            format_name_list(keys().map(|key| key.from.clone()).collect()),
+            format_name_list(keys().map(describe_destination).collect()),
+            format_share(impact.mean_share, impact.basis),
+            format!("{} for {}", format_percent(impact.peak_share), format_secs(impact.peak_s)),
+            countries.join(", "),
+            mean_added_ms(&phases).map_or("-".into(), |ms| format!("{ms:+.0} ms")),
+            format!("{prefix}{}", format_name_list(reasons)),
+            format!("{services}{others} ({types})"),
+        ];
+        self.build_row(
+            group[0].since.max(self.report.since),
+            cells,
+            group.iter().flat_map(|shift| &shift.servers),
+            keys().any(|key| key.gets != "answered"),
+        )
+    }
+}
+
+/// Merges the `groups` of shifts that overlap in time or follow each other closely. Each group starts with
+/// its earliest shift, before and after.
+fn merge_adjacent_groups(mut groups: Vec<Vec<&TrafficShift>>) -> Vec<Vec<&TrafficShift>> {
+    groups.sort_by_key(|group| group[0].since);
+    let (mut merged, mut until_ms): (Vec<Vec<&TrafficShift>>, u64) = (Vec::new(), 0);
+    for group in groups {
+        let is_adjacent = group[0].since.0 <= until_ms.saturating_add(SHIFT_MERGE_GAP_MS);
+        until_ms = group.iter().map(|shift| shift.until.0).fold(until_ms, u64::max);
+        match merged.last_mut().filter(|_| is_adjacent) {
+            Some(last) => last.extend(group),
+            None => merged.push(group),
+        }
+    }
+    merged
+}
+
+/// Returns for how many seconds of the report's period at least one of `shifts` was ongoing.
+fn total_duration_secs(shifts: &[&TrafficShift]) -> f64 {
+    let phases: Vec<_> = shifts.iter().map(|shift| shift.as_phased()).collect();
+    TrafficImpact::measure_address_space(&phases).duration_s
+}
+
+/// Says what the clients in a shift got instead of healthy nodes of their preferred cluster.
+fn describe_destination(key: &TrafficShiftKey) -> String {
+    match (&key.to, &*key.gets) {
+        (Some(to), "answered") => to.clone(),
+        (Some(to), _) => format!("unhealthy nodes in {to}"),
+        (None, "nodata") => "other address family (NODATA)".into(),
+        (None, _) => "no answer".into(),
+    }
+}
+
+/// Says why a cluster with healthy nodes did not get clients that it could have served.
+fn describe_idle_cluster(idle: &IdleCluster) -> String {
+    format!("{} was operational but {}", idle.cluster, describe_skip_reason(idle.why))
+}

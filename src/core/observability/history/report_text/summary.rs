@@ -1,0 +1,124 @@
+//! The five lines at the top of an incident report.
+
+use std::collections::BTreeSet;
+
+use super::{
+    ReportSectionBuilder, describe_skip_reason, format_interval_length, format_name_list, format_secs,
+    format_share, pluralize,
+};
+use crate::authority::impact::text::format_percent;
+use crate::observability::history::report::NodeFailure;
+
+impl ReportSectionBuilder<'_> {
+    /// Returns the incident report's summary as labels and sentences: what failed, when, the time to detect,
+    /// the time to fail over, and the share of traffic affected.
+    pub(super) fn summary_lines(&self) -> Vec<(&'static str, String)> {
+        vec![
+            ("Failure", self.describe_failure()),
+            ("Time", self.describe_time()),
+            ("Time to detect", self.describe_detection()),
+            ("Time to fail over", self.describe_failover()),
+            ("Traffic affected", self.describe_traffic()),
+        ]
+    }
+
+    /// Says which nodes were down and why, or else why clients were rerouted.
+    fn describe_failure(&self) -> String {
+        let summary = &self.report.summary;
+        match (self.report.failures.first(), self.report.moves.first()) {
+            (Some(first), _) => format!(
+                "{} in {} {} down ({}). The first failure was in {} ({}).",
+                pluralize(summary.nodes, "node"),
+                pluralize(summary.clusters.len(), "cluster"),
+                if summary.nodes == 1 { "was" } else { "were" },
+                format_name_list(summary.clusters.clone()),
+                first.cluster,
+                first.cause
+            ),
+            (None, Some(first)) => format!(
+                "No nodes were down. Rerouting started because {} {}.",
+                first.key.from,
+                describe_skip_reason(first.key.why)
+            ),
+            (None, None) => "No nodes were down.".into(),
+        }
+    }
+
+    /// Says when the first node failure or rerouting started, and when the last one ended.
+    fn describe_time(&self) -> String {
+        let summary = &self.report.summary;
+        let Some((since, until)) = summary.since.zip(summary.until) else {
+            return "No incident was recorded in this period.".into();
+        };
+        let (start, end, zone) = (self.format_date_time(since), self.format_time(until), self.format_zone());
+        let length = format_interval_length(since, until, summary.ended);
+        match summary.ended {
+            true => format!("{start} to {end} {zone} ({length})."),
+            false => format!("Started at {start} {zone}, and no full recovery is recorded ({length})."),
+        }
+    }
+
+    /// Says how long it took to mark failed nodes as down.
+    fn describe_detection(&self) -> String {
+        match self.report.summary.detection_s {
+            Some(seconds) => {
+                format!("Failed nodes were marked down within {seconds:.1} s of their first failed probe.")
+            }
+            None if self.report.failures.is_empty() => "Not applicable.".into(),
+            None => "Not measured.".into(),
+        }
+    }
+
+    /// Says how long it took to remove failed nodes from DNS answers, and how many were removed late or
+    /// never.
+    fn describe_failover(&self) -> String {
+        let count_nodes = |predicate: fn(&NodeFailure) -> bool| {
+            let failures = self.report.failures.iter().filter(|failure| predicate(failure));
+            failures.map(|failure| (&failure.cluster, &failure.node)).collect::<BTreeSet<_>>().len()
+        };
+        let (late, stayed) = (count_nodes(|failure| failure.late), count_nodes(|failure| failure.stayed));
+        let removal = self.report.summary.failover_s.map(|seconds| {
+            format!(
+                "Removal from rotation took up to {seconds:.1} s from the first failed probe, and cached \
+                 answers expired within one more TTL."
+            )
+        });
+        let sentences = [
+            removal,
+            (late > 0).then(|| format!("The detection target was missed for {}.", pluralize(late, "node"))),
+            (stayed > 0).then(|| format!("{} remained in rotation while down.", pluralize(stayed, "node"))),
+        ];
+        let sentences: Vec<String> = sentences.into_iter().flatten().collect();
+        match (sentences.is_empty(), self.report.failures.is_empty()) {
+            (true, true) => "Not applicable.".into(),
+            (true, false) => "Not measured.".into(),
+            (false, _) => sentences.join(" "),
+        }
+    }
+
+    /// Says which share of traffic did not get healthy nodes of its preferred cluster, and for how long.
+    fn describe_traffic(&self) -> String {
+        let traffic = &self.report.summary.traffic;
+        if traffic.timeline.is_empty() {
+            return "No clients were rerouted to another cluster.".into();
+        }
+        let (mean, duration) =
+            (format_share(traffic.mean_share, traffic.basis), format_secs(traffic.duration_s));
+        let amount = match traffic.peak_s < traffic.duration_s {
+            true => format!(
+                "{mean} on average for {duration}, with a peak of {} for {}.",
+                format_percent(traffic.peak_share),
+                format_secs(traffic.peak_s)
+            ),
+            false => format!("{mean} for {duration}."),
+        };
+        match traffic.failed_s > 0.0 {
+            true => format!(
+                "{amount} For {}, up to {} received unhealthy nodes or no answer.",
+                format_secs(traffic.failed_s),
+                format_share(traffic.failed_peak_share, traffic.basis)
+            ),
+            false => format!("{amount} All of this traffic was rerouted."),
+        }
+    }
+}
