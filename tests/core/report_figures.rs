@@ -20,7 +20,7 @@ use steerdns_core::health::verdict::Verdict;
 use steerdns_core::observability::history::entry::{HistoryEntry, HistoryEvent};
 use steerdns_core::observability::history::report::IncidentReport;
 use steerdns_core::observability::history::report_text::build_report_document;
-use steerdns_core::observability::history::traffic_impact::ReportShareBasis;
+use steerdns_core::observability::shares::ClusterShareBasis;
 use steerdns_core::steering::choose::ChoiceReason;
 use steerdns_core::topology::cluster::AnswerCounterId;
 
@@ -293,7 +293,7 @@ impl<'d> ObservedServer<'d> {
         let traffic = &report.summary.traffic;
         let has_moves = self.seconds.iter().any(|second| !second.moves.is_empty());
         let has_queries = self.query_rates.is_some() && has_moves;
-        assert_eq!(traffic.basis == ReportShareBasis::Queries, has_queries, "{context}");
+        assert_eq!(traffic.basis == ClusterShareBasis::Queries, has_queries, "{context}");
         let (mut affected, mut failed) = (Vec::<f64>::new(), Vec::<f64>::new());
         for (index, second) in self.seconds.iter().enumerate() {
             let sum = |include: fn(&str) -> bool| -> f64 {

@@ -11,11 +11,11 @@ use super::document::{ReportDocument, ReportRow, ReportSection};
 use super::entry::{DeliveryOutcome, format_actor};
 use super::period::WallTime;
 use super::report::{IncidentReport, NodeFailure};
-use super::traffic_impact::ReportShareBasis;
 use crate::authority::impact::displaced::DisplacementReason;
 use crate::authority::impact::text::format_percent;
 use crate::observability::alert::message::format_rfc3339;
 use crate::observability::alert::notification::AlertEvent;
+use crate::observability::shares::ClusterShareBasis;
 
 /// The maximum number of rows in a table. Nobody reads more in a meeting, and the JSON output has them all.
 const MAX_TABLE_ROWS: usize = 200;
@@ -364,7 +364,7 @@ fn format_secs(seconds: f64) -> String {
 }
 
 /// Formats a share with what it is a share of: `46.0% of queries`, `4.1% of address space`.
-fn format_share(share: f64, basis: ReportShareBasis) -> String {
+fn format_share(share: f64, basis: ClusterShareBasis) -> String {
     format!("{} of {}", format_percent(share), basis.label())
 }
 

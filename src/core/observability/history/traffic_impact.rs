@@ -10,6 +10,7 @@ use serde::Serialize;
 
 use super::entry::TrafficShiftKey;
 use super::period::WallTime;
+use crate::observability::shares::ClusterShareBasis;
 
 /// Shares are added as multiples of this fraction, so that no rounding error remains when a shift ends.
 const SHARE_UNIT: f64 = 1e-12;
@@ -19,26 +20,6 @@ const PEAK_TOLERANCE: f64 = 0.005;
 const MAX_LISTED_COUNTRIES: usize = 4;
 /// Countries with a smaller share of the moved clients are omitted.
 const MIN_LISTED_COUNTRY_SHARE: f64 = 0.01;
-
-/// What a share of traffic is a share of.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum ReportShareBasis {
-    /// The steered queries of all services.
-    Queries,
-    /// The client addresses of one service and record type: the most affected one at each time.
-    AddressSpace,
-}
-
-impl ReportShareBasis {
-    /// Returns the words that follow "of" after a percentage: `queries` or `address space`.
-    pub(super) fn label(self) -> &'static str {
-        match self {
-            ReportShareBasis::Queries => "queries",
-            ReportShareBasis::AddressSpace => "address space",
-        }
-    }
-}
 
 /// A time within a report's period in which one server moved a constant set of clients.
 #[derive(Clone, Debug, PartialEq)]
@@ -97,8 +78,9 @@ pub(super) struct TrafficImpactInterval {
 /// The share of traffic that did not get healthy nodes of its preferred cluster, within a report's period.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct TrafficImpact {
-    /// What all of the shares are shares of.
-    pub basis: ReportShareBasis,
+    /// What all of the shares are shares of: the steered queries of all services, or the address space of the
+    /// service and record type that is most affected at each time.
+    pub basis: ClusterShareBasis,
     /// The total time in which any clients were affected.
     pub duration_s: f64,
     /// The time-weighted mean share during that time.
@@ -153,7 +135,7 @@ impl TrafficImpact {
             }
             sums.map(|sum| if total > 0.0 { sum / total } else { 0.0 })
         };
-        Some(TrafficImpact::from_timeline(ReportShareBasis::Queries, build_timeline(phases, weighted_mean)))
+        Some(TrafficImpact::from_timeline(ClusterShareBasis::Queries, build_timeline(phases, weighted_mean)))
     }
 
     /// Measures the share of address space that `shifts` affected. Addresses of different services cannot be
@@ -167,13 +149,13 @@ impl TrafficImpact {
             [0, 1].map(|kind| ongoing.values().map(|shares| shares[kind]).max().unwrap_or(0) as f64)
         };
         TrafficImpact::from_timeline(
-            ReportShareBasis::AddressSpace,
+            ClusterShareBasis::AddressSpace,
             build_timeline(phases.collect(), maximum),
         )
     }
 
     /// Computes the durations, the mean and the peaks of a `timeline` of shares.
-    fn from_timeline(basis: ReportShareBasis, timeline: Vec<TrafficImpactPoint>) -> TrafficImpact {
+    fn from_timeline(basis: ClusterShareBasis, timeline: Vec<TrafficImpactPoint>) -> TrafficImpact {
         let steps = || timeline.windows(2).map(|pair| (pair[0], pair[1].at.0 - pair[0].at.0));
         let seconds_where = |predicate: &dyn Fn(&TrafficImpactPoint) -> bool| {
             steps().filter(|(point, _)| predicate(point)).map(|(_, ms)| ms).sum::<u64>() as f64 / 1000.0
