@@ -18,8 +18,11 @@ use crate::authority::snapshot::name_groups::{LISTED_NAMES_MAX, NameGroup, colle
 use crate::authority::snapshot::view::ServiceView;
 use crate::authority::snapshot::{ClusterPools, Snapshot, TargetState};
 use crate::health::verdict::DRILL_LAYER;
-use crate::steering::choose::PoolStatus;
+use crate::steering::choose::{ChoiceReason, ClusterChoice, PoolStatus};
+use crate::steering::client::AddressSource;
 use crate::steering::client_classes::RankedList;
+use crate::steering::compile::PolicyMap;
+use crate::steering::service::AllDownAction;
 use crate::steering::slots::SLOTS;
 use crate::topology::cluster::{ClusterId, IpFamily};
 
@@ -66,6 +69,9 @@ pub struct ClientGroup {
     pub unlisted_count: usize,
     /// The total demand of the services.
     pub demand: f64,
+    /// The offsets of the services' rows in [`Plan::counter_ids`], each with the number of the group's names
+    /// whose answers that row counts.
+    pub(crate) counter_rows: BTreeMap<u32, usize>,
     /// For dynamic names, the nodes of one of them.
     nodes: Option<Arc<NodeSet>>,
 }
@@ -86,12 +92,14 @@ impl ClientGroup {
                     services: Vec::new(),
                     unlisted_count: 0,
                     demand: 0.0,
+                    counter_rows: BTreeMap::new(),
                     nodes: None,
                 });
                 groups.len() - 1
             });
             let service = &plan.services[route.service.0 as usize];
             groups[index].demand += service.demand;
+            *groups[index].counter_rows.entry(route.counter_offset).or_default() += 1;
             match &mut groups[index] {
                 full if full.services.len() == LISTED_NAMES_MAX => full.unlisted_count += 1,
                 group => group.services.push(service.owner.to_string()),
@@ -112,6 +120,7 @@ impl ClientGroup {
             services: names.iter().map(ToString::to_string).collect(),
             unlisted_count: count - names.len(),
             demand: snapshots[0].plan.services[route.service.0 as usize].demand * count as f64 / total as f64,
+            counter_rows: BTreeMap::from([(route.counter_offset, count)]),
             nodes: Some(nodes),
         };
         groups.into_iter().take(DYNAMIC_GROUPS_MAX).map(to_group).collect()
@@ -121,6 +130,20 @@ impl ClientGroup {
     /// or names gives its clients, with the node health in `snapshot`.
     pub(crate) fn view<'s>(&'s self, snapshot: &'s Snapshot) -> ServiceView<'s> {
         ServiceView { snapshot, route: &self.route, nodes: self.nodes.as_deref() }
+    }
+
+    /// Returns, for each cluster that is the first choice of some of these clients, their share of the
+    /// address space.
+    pub(crate) fn home_shares(&self, snapshot: &Snapshot) -> BTreeMap<ClusterId, f64> {
+        let service = self.view(snapshot);
+        let policy_map = &snapshot.plan.maps[usize::from(self.route.map)].policy_map;
+        let mut shares = BTreeMap::new();
+        for (list, list_index) in policy_map.lists.iter().zip(0..) {
+            if let Some(home) = list.clusters.iter().find(|id| service.has_nodes(**id)) {
+                *shares.entry(*home).or_insert(0.0) += list_address_share(policy_map, list_index);
+            }
+        }
+        shares
     }
 
     /// Returns the clusters whose down nodes are served to some of these clients because no cluster available
@@ -172,11 +195,7 @@ pub fn find_displacements(snapshot: &Snapshot, client_groups: &[ClientGroup]) ->
         let policy_map = &snapshot.plan.maps[usize::from(service.route.map)].policy_map;
         let chooser = SlotAssigner::from_service(service);
         for (list, list_index) in policy_map.lists.iter().zip(0..) {
-            let family_share = |family: IpFamily| {
-                policy_map.list_weights[family as usize].get(list_index as usize).map_or(0.0, |share| *share)
-            };
-            let share = ClientShare { v4: family_share(IpFamily::V4), v6: family_share(IpFamily::V6) }
-                .combined_share([true, true]);
+            let share = list_address_share(policy_map, list_index);
             let has_nodes = |id: &&ClusterId| service.has_nodes(**id);
             let Some(&from) = list.clusters.iter().find(has_nodes).filter(|_| share > 0.0) else { continue };
             let clients = ListClients::new(service, (list, list_index), &clusters);
@@ -217,6 +236,16 @@ pub fn find_displacements(snapshot: &Snapshot, client_groups: &[ClientGroup]) ->
         }
     }
     displacements.into_values().map(|(displacement, _)| displacement).collect()
+}
+
+/// Returns the share of the client address space that gets the cluster preference list with `list_index` in
+/// `policy_map`. IPv4 and IPv6 each count for half.
+fn list_address_share(policy_map: &PolicyMap, list_index: u32) -> f64 {
+    let family_share = |family: IpFamily| {
+        policy_map.list_weights[family as usize].get(list_index as usize).map_or(0.0, |share| *share)
+    };
+    ClientShare { v4: family_share(IpFamily::V4), v6: family_share(IpFamily::V6) }
+        .combined_share([true, true])
 }
 
 /// Node state that a cluster's pools do not expose.
@@ -285,13 +314,52 @@ impl<'s> ListClients<'s> {
         chooser.for_each_slot(
             (self.placement.list, self.placement.list_index),
             u64::MAX,
-            |slot, assignment, _| match assignments.iter_mut().find(|(existing, _)| *existing == assignment) {
-                Some((_, slots)) => *slots |= 1 << slot,
-                None => assignments.push((assignment, 1 << slot)),
+            |slot, assignment, _| {
+                let assignment = match assignment {
+                    // After a total outage, recovered nodes are still served as the last resort for a while.
+                    ClientAssignment::FailOpen(id) if !self.has_down_node_in_answer(id, slot) => {
+                        ClientAssignment::Healthy(id)
+                    }
+                    other => other,
+                };
+                match assignments.iter_mut().find(|(existing, _)| *existing == assignment) {
+                    Some((_, slots)) => *slots |= 1 << slot,
+                    None => assignments.push((assignment, 1 << slot)),
+                }
             },
         );
         assignments.retain(|(assignment, _)| *assignment != ClientAssignment::Healthy(home));
         assignments
+    }
+
+    /// Returns whether the clients in `slot` (one of 64 equal shares) get a node that is down when cluster
+    /// `id` is served regardless of its health (fail open).
+    fn has_down_node_in_answer(&self, id: ClusterId, slot: u8) -> bool {
+        let ServiceView { snapshot, route, .. } = self.service;
+        if self.service.cluster_state(self.pools, id).pool.status == PoolStatus::Down {
+            return true;
+        }
+        let index = usize::from(id.0);
+        let down = self.pools[index].pools[usize::from(route.kind)].down & self.service.member_mask(id);
+        let choice = ClusterChoice { cluster: id, reason: ChoiceReason::ServeAll };
+        let client = (slot, AddressSource::Subnet { scope_offset: 0, min_scope_len: 0 }, 0);
+        let mut buffer = None;
+        let answer = self.service.select_addresses(self.pools, &choice, client, &mut buffer);
+        // A CNAME has no addresses, and may lead to any of the nodes.
+        let is_alias = answer.as_bytes().is_empty();
+        let members = snapshot.plan.inventory.cluster(id).members(route.family).zip(0..u128::BITS);
+        let addresses = &snapshot.plan.assignments[index][route.family as usize].addresses;
+        members.map(|(_, member)| member).filter(|member| down >> member & 1 == 1).any(|member| {
+            is_alias || addresses.get(member as usize).is_some_and(|address| answer.contains(*address))
+        })
+    }
+
+    /// Returns whether the service has just recovered from an outage of all its clusters, and keeps the
+    /// answers of that outage while the first clusters to recover wait for the others.
+    fn is_service_recovering(&self) -> bool {
+        let ServiceView { snapshot, route, .. } = self.service;
+        route.all_down != AllDownAction::ServFail
+            && snapshot.recovering.get(usize::from(route.group)) == Some(&true)
     }
 
     /// Returns whether the service uses any of the addresses of cluster `id` that are set in `members`.
@@ -321,7 +389,9 @@ impl<'s> ListClients<'s> {
             PoolStatus::Down | PoolStatus::Drained | PoolStatus::Withdrawn => DisplacementReason::Down,
             PoolStatus::BelowMinNodes => DisplacementReason::Short,
             PoolStatus::Unknown => DisplacementReason::Unprobed,
-            PoolStatus::Up if !matches!(assignment, ClientAssignment::Healthy(_)) => {
+            PoolStatus::Up
+                if self.is_service_recovering() || !matches!(assignment, ClientAssignment::Healthy(_)) =>
+            {
                 DisplacementReason::Waiting
             }
             PoolStatus::Up if state.failback_pending.is_some() => DisplacementReason::HeldBack,
@@ -357,7 +427,7 @@ impl<'s> ListClients<'s> {
             .iter()
             .take_while(|id| assignment != ClientAssignment::Healthy(**id));
         preferred
-            .filter(|id| self.service.has_nodes(**id))
+            .filter(|id| self.service.has_nodes(**id) && assignment.cluster() != Some(**id))
             .map(|id| (*id, self.displacement_reason(*id, slot, assignment)))
             .find(|(id, reason)| match reason {
                 DisplacementReason::Override => {
