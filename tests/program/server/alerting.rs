@@ -86,6 +86,9 @@ fn a_cluster_alert_inhibits_the_alerts_for_its_nodes() {
     let body = hook.wait_for_requests(1).remove(0).body;
     assert_eq!((&body["alert"], &body["count"]), (&json!("ClusterDown"), &json!(1)), "{body:#}");
     assert_eq!(body["alerts"][0]["labels"], json!({ "cluster": "sin", "family": "ipv4", "check": "edge" }));
+    // The inhibited alerts have the cause, so the cluster's notification must have it too.
+    let summary = body["summary"].as_str().unwrap();
+    assert!(summary.contains("connect: refused") && summary.contains("failed over to fra"), "{summary}");
     let expected = [("ClusterDown", "firing"), ("NodeDown", "inhibited"), ("NodeDown", "inhibited")];
     wait_for_alerts(&server, &expected);
     // When the last cluster fails, the whole service is down, and that is the only notification.

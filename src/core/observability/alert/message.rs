@@ -164,7 +164,18 @@ fn format_chat_text(notification: &Notification) -> String {
         _ => format!("{}\n{}", notification.summary, format_details(notification)),
     };
     // A zero-width space separates `@` from the name.
-    text.replace('@', "@\u{200b}").replace('<', "‹").replace('>', "›").replace('`', "'")
+    let text = text.replace('@', "@\u{200b}").replace('<', "‹").replace('>', "›").replace('`', "'");
+    disable_links(&text)
+}
+
+/// Separates the characters by which a chat service recognizes a Markdown link or image, or a bare URL. The
+/// text stays readable. Backslash escapes would be visible in services that do not render Markdown.
+fn disable_links(text: &str) -> String {
+    let mut text = text.replace("](", "] (").replace("://", ":\u{200b}//");
+    for (start, _) in text.to_ascii_lowercase().rmatch_indices("www.") {
+        text.insert(start + "www".len(), '\u{200b}');
+    }
+    text
 }
 
 /// Formats the summary for text-to-speech, without the characters that are markup in XML formats such as
@@ -406,6 +417,21 @@ mod tests {
         assert_eq!(render_body(SLACK_BODY, &input)["text"], text);
         let several = render_body(SLACK_BODY, &sample_notification("sin: 2 of 8 nodes are down", 2, 2));
         assert_eq!(several["text"].as_str().unwrap().lines().count(), 3);
+    }
+
+    #[test]
+    fn links_from_a_node_are_readable_but_not_rendered_in_chat() {
+        for (reason, expected) in [
+            ("[ticket](https://example.net/login)", "[ticket] (https:\u{200b}//example.net/login)"),
+            ("![a](/b) [c](//d)", "![a] (/b) [c] (//d)"),
+            ("<http://example.net|ticket>", "‹http:\u{200b}//example.net|ticket›"),
+            ("节 WWW.example.net www.example.org", "节 WWW\u{200b}.example.net www\u{200b}.example.org"),
+            ("tcp [2001:db8::1]:80", "tcp [2001:db8::1]:80"),
+        ] {
+            assert_eq!(format_chat_text(&sample_notification(reason, 1, 1)), expected);
+            let grouped = format_bot_message(&sample_notification(reason, 2, 2), ns1_context(), 2048);
+            assert_eq!(grouped.matches(expected).count(), 3, "{grouped}");
+        }
     }
 
     #[test]
