@@ -148,6 +148,8 @@ impl NotifyDestination {
 pub struct DeliveryQueue {
     queue: Mutex<NotificationQueue>,
     pushed: Notify,
+    /// Belongs to the queue because a reload restarts the delivery task, which must not allow a new burst.
+    limiter: DeliveryRateLimiter,
 }
 
 impl DeliveryQueue {
@@ -197,15 +199,14 @@ pub async fn run_delivery_loop(
 ) {
     let name = destination.name();
     let mut backoff = RetryBackoff::new(&name);
-    let (mut limiter, mut rejections) =
-        (DeliveryRateLimiter::for_method(&destination.receiver.delivery), AmbiguousRejections::default());
+    let mut rejections = AmbiguousRejections::default();
     loop {
         // Read the queue again after the rate-limit wait, because the notification may have been removed in
         // the meantime.
         queue.wait_for_front().await;
-        limiter.acquire().await;
+        queue.limiter.acquire(&destination.receiver.delivery).await;
         let notification = queue.wait_for_front().await;
-        let result = deliver_notification(&destination, &notification).await;
+        let result = deliver_within_rate_limit(&destination, &notification, &queue.limiter).await;
         let result = result.map_err(|error| rejections.escalate(error, &notification, &queue));
         on_attempt(DeliveryPayload::Notification(&notification), &result);
         let is_done = match result {
@@ -307,7 +308,7 @@ impl RetryBackoff {
 }
 
 /// Makes one attempt to deliver an alert notification. If the receiving service rejects the message itself,
-/// tries shortened versions immediately, because few services report that a message is too long.
+/// tries shortened versions, because few services report that a message is too long.
 ///
 /// # Errors
 /// Returns why the notification was not accepted, including the receiver's own message if there is one.
@@ -315,7 +316,29 @@ pub async fn deliver_notification(
     destination: &NotifyDestination,
     notification: &Notification,
 ) -> Result<(), DeliveryError> {
-    let mut result = send_once(destination, notification).await;
+    deliver_within_rate_limit(destination, notification, &DeliveryRateLimiter::default()).await
+}
+
+/// Makes one attempt to deliver an alert notification, like [`deliver_notification`]. The caller has counted
+/// the first request against `limiter`; each shortened version waits for it again.
+async fn deliver_within_rate_limit(
+    destination: &NotifyDestination,
+    notification: &Notification,
+    limiter: &DeliveryRateLimiter,
+) -> Result<(), DeliveryError> {
+    let send = move |version: Notification| async move { send_once(destination, &version).await };
+    send_or_shorten(destination, notification, limiter, send).await
+}
+
+/// Passes an alert notification to `send`, and then ever shorter versions of it while the receiving service
+/// rejects their content. Waits for `limiter` before each shorter version. Returns the last result.
+async fn send_or_shorten<Sending: Future<Output = Result<(), DeliveryError>>>(
+    destination: &NotifyDestination,
+    notification: &Notification,
+    limiter: &DeliveryRateLimiter,
+    send: impl Fn(Notification) -> Sending,
+) -> Result<(), DeliveryError> {
+    let mut result = send(notification.clone()).await;
     // Mail servers reject recipients rather than long messages, and Alertmanager has no summary form for
     // several alerts.
     if matches!(destination.receiver.delivery, DeliveryMethod::Email(_) | DeliveryMethod::Alertmanager(_)) {
@@ -334,7 +357,8 @@ pub async fn deliver_notification(
         if body.is_some() && body == last_body {
             continue;
         }
-        (last_body, result) = (body, send_once(destination, &shorter).await);
+        limiter.acquire(&destination.receiver.delivery).await;
+        (last_body, result) = (body, send(shorter).await);
         if result.is_ok() {
             let name = destination.name();
             tracing::warn!(
@@ -426,7 +450,35 @@ async fn with_timeout<T>(
 
 #[cfg(test)]
 mod tests {
+    use std::cell::RefCell;
+    use std::future::ready;
+
+    use tokio::time::Instant;
+
     use super::*;
+    use steerdns_core::observability::alert::receiver::{ChatBotConfig, ChatPlatform, WebhookEndpoint};
+
+    #[tokio::test(start_paused = true)]
+    async fn shortened_messages_count_against_the_rate_limit() {
+        let bot = ChatBotConfig { platform: ChatPlatform::DingTalk, secret: None, mentions: Vec::new() };
+        let receiver = AlertReceiver::unfiltered(DeliveryMethod::ChatBot(WebhookEndpoint::localhost(), bot));
+        let destination =
+            NotifyDestination { receiver: Arc::new(receiver), recipient: None, server_name: "test".into() };
+        let [fired, _] = message::test_notifications(Duration::ZERO);
+        let long = Notification { summary: "x".repeat(200), ..fired };
+        let (limiter, times) = (DeliveryRateLimiter::default(), RefCell::new(Vec::new()));
+        let send = |version: Notification| {
+            times.borrow_mut().push(Instant::now());
+            ready(if version == long { Err(DeliveryError::Permanent("unsafe link".into())) } else { Ok(()) })
+        };
+        for _ in 0..16 {
+            limiter.acquire(&destination.receiver.delivery).await;
+            assert_eq!(send_or_shorten(&destination, &long, &limiter, send).await, Ok(()));
+        }
+        let times = times.into_inner();
+        assert_eq!(times.len(), 32);
+        assert!(times.windows(21).all(|window| window[20] - window[0] > Duration::from_secs(60)));
+    }
 
     #[test]
     fn ambiguous_rejection_is_retried_until_it_blocks_another_alert() {

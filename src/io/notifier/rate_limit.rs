@@ -1,44 +1,43 @@
 //! Keeps requests within the rate limits of chat platforms. DingTalk blocks a bot for ten minutes after the
 //! 21st message in a minute, and a large outage produces more notifications than that.
 
+use std::sync::Mutex;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until};
 
+use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::observability::alert::receiver::{ChatPlatform, DeliveryMethod};
 
 /// A token bucket that allows an initial burst of requests, then one per interval.
+#[derive(Debug, Default)]
 pub(super) struct DeliveryRateLimiter {
-    burst: u32,
-    /// Must be shorter than the 5 s after which another fleet member takes over a stalled queue.
-    interval: Duration,
-    /// When the bucket will be full again.
-    full_at: Instant,
+    /// When the bucket will be full again, or `None` before the first request.
+    full_at: Mutex<Option<Instant>>,
 }
 
 impl DeliveryRateLimiter {
-    /// Creates the limiter that keeps alert notifications within the rate limit that the receiving service
-    /// documents. Only chat bots have one; with any other delivery `method`, notifications never wait.
-    pub(super) fn for_method(method: &DeliveryMethod) -> DeliveryRateLimiter {
-        let (burst, interval_ms) = match method {
+    /// Waits until the rate limit that the receiving service documents allows another request, and counts
+    /// that request against the limit. Only chat bots have one; any other delivery `method` never waits.
+    pub(super) async fn acquire(&self, method: &DeliveryMethod) {
+        // Each interval must be shorter than the 5 s after which a fleet member of an earlier release takes
+        // over a stalled queue.
+        let (burst, interval) = match method {
             // 5 per second and 100 per minute.
-            DeliveryMethod::ChatBot(_, bot) if bot.platform == ChatPlatform::Feishu => (3, 650),
+            DeliveryMethod::ChatBot(_, bot) if bot.platform == ChatPlatform::Feishu => {
+                (3_u32, Duration::from_millis(650))
+            }
             // 20 per minute.
-            DeliveryMethod::ChatBot(..) => (5, 4000),
-            _ => (1, 0),
+            DeliveryMethod::ChatBot(..) => (5, Duration::from_secs(4)),
+            _ => return,
         };
-        DeliveryRateLimiter { burst, interval: Duration::from_millis(interval_ms), full_at: Instant::now() }
-    }
-
-    /// Waits until the receiving service's rate limit allows another alert notification, and counts that
-    /// notification against the limit.
-    pub(super) async fn acquire(&mut self) {
         let now = Instant::now();
-        let wait = (self.full_at - now).saturating_sub(self.interval * (self.burst - 1));
+        let full_at = lock_ignore_poison(&self.full_at).unwrap_or(now).max(now);
+        let wait = (full_at - now).saturating_sub(interval * (burst - 1));
         if !wait.is_zero() {
             sleep_until(now + wait).await;
         }
-        self.full_at = self.full_at.max(now) + self.interval;
+        *lock_ignore_poison(&self.full_at) = Some(full_at + interval);
     }
 }
 
@@ -53,12 +52,10 @@ mod tests {
             [(ChatPlatform::DingTalk, 20, 60), (ChatPlatform::Feishu, 5, 1), (ChatPlatform::Feishu, 100, 60)];
         for (platform, limit, window_secs) in rates {
             let bot = ChatBotConfig { platform, secret: None, mentions: Vec::new() };
-            let (mut limiter, mut times) = (
-                DeliveryRateLimiter::for_method(&DeliveryMethod::ChatBot(WebhookEndpoint::localhost(), bot)),
-                Vec::new(),
-            );
+            let method = DeliveryMethod::ChatBot(WebhookEndpoint::localhost(), bot);
+            let (limiter, mut times) = (DeliveryRateLimiter::default(), Vec::new());
             for _ in 0..300 {
-                limiter.acquire().await;
+                limiter.acquire(&method).await;
                 times.push(Instant::now());
             }
             assert_eq!(times[0], times[2], "the first ones do not wait");
