@@ -339,6 +339,26 @@ fn fleet_sends_each_notification_once_even_if_the_sender_fails() {
 }
 
 #[test]
+fn slow_receiver_gets_an_alert_from_only_one_nameserver() {
+    let calls = tempfile::tempdir().unwrap();
+    // The program takes longer than the 5 s that a server's turn lasts.
+    let script = format!("cat >{}/$$; sleep 7", calls.path().display());
+    let config = format!(
+        "[alert]\nhold = \"300ms\"\ngroup_wait = \"500ms\"\n[alert.to.phone]\nkind = \"exec\"\n\
+         alerts = [\"NodeDown\"]\ncommand = [\"/bin/sh\", \"-c\", '{script}']\n"
+    );
+    let mut fleet = TestFleet::start(2, &config);
+    fleet.fixture.backends[0].close();
+    let call_count = || std::fs::read_dir(calls.path()).unwrap().count();
+    let has_skipped = || {
+        let mut messages = fleet.servers.iter().flat_map(ServerProcess::log_messages);
+        messages.any(|message| message.starts_with("skipped a notification that another nameserver"))
+    };
+    wait_until("the other nameserver skips or repeats the alert", || has_skipped() || call_count() > 1);
+    assert_eq!(call_count(), 1);
+}
+
+#[test]
 fn fleet_evicts_the_clients_of_a_drained_node_once() {
     let hook = MockWebhook::start(&[]);
     let config = format!(

@@ -7,7 +7,7 @@
 //!
 //! The log therefore has one entry per notification, rather than one per alert and receiver.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -46,6 +46,10 @@ pub struct DeliveryProgress {
     /// The number of the first undelivered record, by notifier ID.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub waiting: BTreeMap<u32, u64>,
+    /// The IDs of the notifiers in `waiting` whose first attempt at a notification is still running. Earlier
+    /// releases neither write nor read this.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub sending: BTreeSet<u32>,
 }
 
 /// Hashes the name of an alert destination into the ID by which all fleet servers refer to it in their shared
@@ -68,6 +72,9 @@ pub enum PeerDeliveryStatus {
     /// The named server is about to deliver the notification. The number is that of its next record for the
     /// receiver.
     Pending(Arc<str>, u64),
+    /// Like [`PeerDeliveryStatus::Pending`], but the server's first attempt at its next record is still
+    /// running, so the receiver may only be slow.
+    Sending(Arc<str>, u64),
     /// No other server is sending the notification.
     Unsent,
 }
@@ -119,6 +126,7 @@ impl PeerNotificationIndex {
         alert_ids: &[u64],
     ) -> PeerDeliveryStatus {
         let (mut delivered, mut pending) = (Vec::new(), Vec::new());
+        let is_sending = |status: &PeerDeliveryStatus| matches!(status, PeerDeliveryStatus::Sending(..));
         for alert in alert_ids {
             let listed = self.by_alert.get(alert).into_iter().flatten();
             let for_notifier = listed.filter(|(server, record_index)| {
@@ -132,17 +140,21 @@ impl PeerNotificationIndex {
                 *last = if last.number < record.number { record } else { last };
             }
             let statuses = last.iter().filter(|(_, record)| covers_event(record.event, notification.event));
-            let mut statuses = statuses.map(|(server, record)| {
+            let statuses = statuses.map(|(server, record)| {
                 let PeerNotificationLog { server, progress, .. } = &self.logs[*server];
                 let next = progress.waiting.get(&notifier).copied().unwrap_or(progress.next);
                 match record.number < next {
                     true => PeerDeliveryStatus::Delivered(Arc::clone(&record.incident)),
+                    false if progress.sending.contains(&notifier) => {
+                        PeerDeliveryStatus::Sending(Arc::clone(server), next)
+                    }
                     false => PeerDeliveryStatus::Pending(Arc::clone(server), next),
                 }
             });
             match statuses.clone().find(|status| matches!(status, PeerDeliveryStatus::Delivered(_))) {
                 Some(status) => delivered.push(status),
-                None => pending.extend(statuses.next()),
+                // A server that has taken over counts, rather than the one that failed.
+                None => pending.extend(statuses.min_by_key(|status| !is_sending(status))),
             }
         }
         // For a group too large to list, servers that evaluated it seconds apart may list different alerts.
@@ -150,7 +162,7 @@ impl PeerNotificationIndex {
             if notification.count > MAX_LISTED_ALERTS { alert_ids.len() / 2 + 1 } else { alert_ids.len() };
         let status = match delivered.len() {
             count if count >= required => delivered.pop(),
-            count if count + pending.len() >= required => pending.pop(),
+            count if count + pending.len() >= required => pending.into_iter().min_by_key(is_sending),
             _ => None,
         };
         status.unwrap_or(PeerDeliveryStatus::Unsent)
@@ -186,6 +198,7 @@ mod tests {
             from: 10,
             next: 10 + events.len() as u64,
             waiting: BTreeMap::from([(1, next)]),
+            sending: BTreeSet::new(),
         };
         PeerNotificationIndex::new(vec![PeerNotificationLog { server: "ns1".into(), progress, records }])
     }
@@ -212,6 +225,18 @@ mod tests {
         assert_eq!(
             index_with_events(&[AlertEvent::Fired], 11).delivery_status(1, &large, &[7, 8, 9]),
             delivered
+        );
+    }
+
+    #[test]
+    fn running_attempt_counts_even_if_an_earlier_server_has_failed() {
+        let [fired, _] = test_notifications(Duration::ZERO);
+        let mut logs = index_with_events(&[AlertEvent::Fired], 10).logs;
+        logs.push(PeerNotificationLog { server: "ns2".into(), ..logs[0].clone() });
+        logs[1].progress.sending.insert(1);
+        assert_eq!(
+            PeerNotificationIndex::new(logs).delivery_status(1, &fired, &[7, 8]),
+            PeerDeliveryStatus::Sending("ns2".into(), 10)
         );
     }
 

@@ -25,6 +25,7 @@ mod smtp;
 pub(crate) mod tls;
 
 use std::fmt;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -150,6 +151,8 @@ pub struct DeliveryQueue {
     pushed: Notify,
     /// Belongs to the queue because a reload restarts the delivery task, which must not allow a new burst.
     limiter: DeliveryRateLimiter,
+    /// Whether an attempt has failed for the notification that the delivery task is working on.
+    is_retrying: AtomicBool,
 }
 
 impl DeliveryQueue {
@@ -165,6 +168,17 @@ impl DeliveryQueue {
     /// queue.
     pub fn pending_notifications(&self) -> Vec<Arc<Notification>> {
         self.lock_queue().pending().cloned().collect()
+    }
+
+    /// Returns whether no alert notification is waiting to be delivered.
+    pub fn is_empty(&self) -> bool {
+        self.lock_queue().peek().is_none()
+    }
+
+    /// Returns whether a notification is being sent for the first time, or is waiting only for the rate
+    /// limit. Other nameservers wait for such an attempt instead of sending the same alert.
+    pub fn is_first_attempt_running(&self) -> bool {
+        !self.is_retrying.load(Ordering::Relaxed) && !self.is_empty()
     }
 
     /// Removes a queued notification, so that it is not sent.
@@ -200,10 +214,13 @@ pub async fn run_delivery_loop(
     let name = destination.name();
     let mut backoff = RetryBackoff::new(&name);
     let mut rejections = AmbiguousRejections::default();
+    let mut last_failed: Option<Arc<Notification>> = None;
     loop {
+        let front = queue.wait_for_front().await;
+        let is_retry = last_failed.take().is_some_and(|failed| Arc::ptr_eq(&failed, &front));
+        queue.is_retrying.store(is_retry, Ordering::Relaxed);
         // Read the queue again after the rate-limit wait, because the notification may have been removed in
         // the meantime.
-        queue.wait_for_front().await;
         queue.limiter.acquire(&destination.receiver.delivery).await;
         let notification = queue.wait_for_front().await;
         let result = deliver_within_rate_limit(&destination, &notification, &queue.limiter).await;
@@ -226,6 +243,8 @@ pub async fn run_delivery_loop(
             }
             Err(error) => {
                 counters[NotificationCount::Failed].increment_shared();
+                queue.is_retrying.store(true, Ordering::Relaxed);
+                last_failed = Some(Arc::clone(&notification));
                 sleep(backoff.record_failure(&error)).await;
                 false
             }

@@ -169,6 +169,12 @@ impl NotifierSet {
         });
     }
 
+    /// Returns the names of the alert destinations to which a notification is being sent for the first time.
+    pub(crate) fn running_first_attempts(&self) -> Vec<Arc<str>> {
+        let sending = self.notifiers.iter().filter(|(_, running)| running.queue.is_first_attempt_running());
+        sending.map(|(name, _)| Arc::clone(name)).collect()
+    }
+
     /// Returns the alert notifications that are still queued, by destination name, omitting empty queues.
     pub(crate) fn undelivered(&self) -> BTreeMap<Arc<str>, Vec<Arc<Notification>>> {
         let queued = self

@@ -2,7 +2,8 @@
 //!
 //! For each receiver, the reachable servers take turns in name order. The first sends immediately and
 //! [publishes](steerdns_io::fleet::notification_log) its progress. The next one sends a few seconds later if
-//! the first delivers nothing. An alert is therefore delivered as long as any server can reach the receiver.
+//! the first has neither delivered the alert nor is still in its first attempt. An alert is therefore
+//! delivered as long as any server can reach the receiver.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
@@ -11,6 +12,7 @@ use std::time::{Duration, Instant};
 use super::Fleet;
 use super::legacy_notifications::LegacyDeliveries;
 use super::notification_log::{NOTICE_RETENTION, NotificationLog};
+use super::takeover::{TURN_INTERVAL, TakeoverTimer};
 use crate::alerts::notifiers::NotifierSet;
 use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::observability::alert::notification::{AlertEvent, Notification};
@@ -21,17 +23,12 @@ use steerdns_io::fleet::notification_log::{
 };
 use steerdns_io::state::PeerIncidents;
 
-/// The delay between two servers' turns. Their alert managers may detect a problem seconds apart, and gossip
-/// adds latency.
-pub(super) const TURN_INTERVAL: Duration = Duration::from_secs(5);
-
 /// Ensures that each fleet-wide notification is sent by only one nameserver.
 pub(crate) struct AlertDeduplicator {
     pending: Vec<PendingNotification>,
     sent: NotificationLog,
     incidents: Arc<PeerIncidents>,
-    /// For each peer and notifier, the next notice that the peer has to deliver, and since when.
-    peer_progress: HashMap<(Arc<str>, u32), (u64, Instant)>,
+    takeover: TakeoverTimer,
 }
 
 /// A notification that is waiting for this server's turn.
@@ -41,6 +38,8 @@ struct PendingNotification {
     alerts: Vec<u64>,
     /// The names and IDs of the notifiers whose receivers no peer has notified yet.
     notifiers: Vec<(Arc<str>, u32)>,
+    /// By notifier ID, when a peer was last seen attempting the delivery.
+    attempts_seen: HashMap<u32, Option<Instant>>,
 }
 
 impl AlertDeduplicator {
@@ -48,8 +47,8 @@ impl AlertDeduplicator {
     /// keys of incidents that peers opened at alert destinations (such as a paging service), as saved by the
     /// previous run.
     pub(crate) fn new(incidents: Arc<PeerIncidents>) -> AlertDeduplicator {
-        let (pending, peer_progress) = Default::default();
-        AlertDeduplicator { pending, sent: NotificationLog::new(), incidents, peer_progress }
+        let (pending, takeover) = Default::default();
+        AlertDeduplicator { pending, sent: NotificationLog::new(), incidents, takeover }
     }
 
     /// Returns the keys of the unresolved incidents that fleet peers opened at alert destinations (such as a
@@ -71,7 +70,8 @@ impl AlertDeduplicator {
         let Some(fleet) = fleet else {
             return due.into_iter().for_each(|due| dispatcher.broadcast(Arc::new(due)));
         };
-        let send_at = now + TURN_INTERVAL * fleet.turn_index();
+        let turn_delay = TURN_INTERVAL * fleet.turn_index();
+        let send_at = now + turn_delay;
         let mut resolved = HashSet::new();
         for notification in due {
             if notification.kind.is_server_local() {
@@ -87,7 +87,14 @@ impl AlertDeduplicator {
                 (name, id)
             };
             let notifiers = dispatcher.subscribed_notifiers(&notification).into_iter().map(with_id).collect();
-            self.pending.push(PendingNotification { send_at, notification, alerts, notifiers });
+            let attempts_seen = HashMap::new();
+            self.pending.push(PendingNotification {
+                send_at,
+                notification,
+                alerts,
+                notifiers,
+                attempts_seen,
+            });
         }
         self.sent.mark_resolved(&resolved);
         let (reports, legacy) = match self.pending.is_empty() && !self.sent.has_in_flight() {
@@ -95,16 +102,14 @@ impl AlertDeduplicator {
             false => fleet.peer_delivery_reports(now),
         };
         for mut pending in std::mem::take(&mut self.pending) {
-            self.process_pending(&mut pending, &reports, &legacy, dispatcher, now);
+            self.process_pending(&mut pending, &reports, &legacy, dispatcher, turn_delay, now);
             if !pending.notifiers.is_empty() {
                 self.pending.push(pending);
             }
         }
         // Cancel deliveries to receivers that a peer reached while this server could not.
         self.sent.cancel_duplicates(&reports, &legacy, dispatcher);
-        for (key, value) in
-            self.sent.take_gossip_updates(&dispatcher.undelivered(), fleet.has_legacy_peer(), now)
-        {
+        for (key, value) in self.sent.take_gossip_updates(dispatcher, fleet.has_legacy_peer(), now) {
             fleet.publish(&key, &value, GossipPriority::Immediate);
         }
     }
@@ -112,34 +117,29 @@ impl AlertDeduplicator {
     /// Sends a pending alert notification to the alert receivers that no fleet peer is handling, once this
     /// server's turn has come (servers take turns, to avoid duplicates). `reports` and `legacy` say what
     /// peers on the current and previous release have delivered. Alert receivers that need nothing more are
-    /// removed from `pending`.
+    /// removed from `pending`. `turn_delay` is how long the earlier servers' turns last.
     fn process_pending(
         &mut self,
         pending: &mut PendingNotification,
         reports: &PeerNotificationIndex,
         legacy: &LegacyDeliveries,
         dispatcher: &NotifierSet,
+        turn_delay: Duration,
         now: Instant,
     ) {
-        let PendingNotification { send_at, notification, alerts, notifiers } = pending;
+        let PendingNotification { send_at, notification, alerts, notifiers, attempts_seen } = pending;
         let (mut due, mut is_delivered) = (BTreeMap::<Arc<str>, Vec<(Arc<str>, u32)>>::new(), false);
         notifiers.retain(|(name, id)| {
             let found = legacy.find_incident(name, notification).map(PeerDeliveryStatus::Delivered);
-            match found.unwrap_or_else(|| reports.delivery_status(*id, notification, alerts)) {
-                PeerDeliveryStatus::Delivered(incident) => {
-                    is_delivered = true;
-                    self.track_incident(name, notification, incident);
-                    return false;
-                }
-                PeerDeliveryStatus::Pending(server, next)
-                    if self.is_peer_progressing(&server, *id, next, now) =>
-                {
-                    return true;
-                }
-                PeerDeliveryStatus::Pending(..) | PeerDeliveryStatus::Unsent if *send_at > now => {
-                    return true;
-                }
-                PeerDeliveryStatus::Pending(..) | PeerDeliveryStatus::Unsent => {}
+            let status = found.unwrap_or_else(|| reports.delivery_status(*id, notification, alerts));
+            if let PeerDeliveryStatus::Delivered(incident) = status {
+                is_delivered = true;
+                self.track_incident(name, notification, incident);
+                return false;
+            }
+            let attempt_seen = attempts_seen.entry(*id).or_default();
+            if self.takeover.should_wait(&status, *id, attempt_seen, turn_delay, now) || *send_at > now {
+                return true;
             }
             due.entry(self.choose_incident(name, notification)).or_default().push((Arc::clone(name), *id));
             false
@@ -152,17 +152,6 @@ impl AlertDeduplicator {
             to.iter().for_each(|(name, _)| dispatcher.send_to_notifier(name, Arc::clone(&notification)));
             self.sent.record_sent(notification, alerts, to, now);
         }
-    }
-
-    /// Returns whether the peer `server` has advanced within `TURN_INTERVAL` in delivering alerts to the
-    /// receiver with ID `notifier`. `next` is the sequence number of the next notification that it has to
-    /// deliver there.
-    fn is_peer_progressing(&mut self, server: &Arc<str>, notifier: u32, next: u64, now: Instant) -> bool {
-        let last = self.peer_progress.entry((Arc::clone(server), notifier)).or_insert((next, now));
-        if last.0 != next {
-            *last = (next, now);
-        }
-        now.saturating_duration_since(last.1) < TURN_INTERVAL
     }
 
     /// Remembers the incident key (which ties related alert notifications together) under which a fleet peer
@@ -216,7 +205,11 @@ impl Fleet {
         };
         for (name, member) in view.members.iter().filter(|(_, member)| is_recently_seen(member)) {
             match member.state.delivery_progress.clone() {
-                Some(delivered) => {
+                Some(mut delivered) => {
+                    if !member.is_alive(now) {
+                        // An unreachable peer cannot report that its attempts have failed.
+                        delivered.sending.clear();
+                    }
                     let notices = member.state.notifications.values().cloned().collect();
                     reports.push(PeerNotificationLog {
                         server: Arc::clone(name),

@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 
 use super::Fleet;
-use super::dedup::TURN_INTERVAL;
+use super::takeover::TURN_INTERVAL;
 use super::votes::DISCOVERY_PERIOD;
 use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::observability::eviction::claim::{EvictionClaims, FleetEvictions, PeerEvictions};

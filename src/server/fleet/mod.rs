@@ -10,6 +10,7 @@
 //! | `clock_recovery` | restarts with a logical clock that is behind |
 //! | `consistency` | what each server serves, for `/status`, metrics and alerts |
 //! | `dedup` | which server sends an alert |
+//! | `takeover` | how long to wait for a peer that is sending an alert |
 //! | `evictions` | which server evicts the clients of a node |
 //! | `first_sync` | readiness of a server that starts with an empty state directory |
 //! | `identity` | this server's name and credentials |
@@ -41,6 +42,7 @@ mod outbound;
 mod published_keys;
 mod records;
 mod sync_state;
+mod takeover;
 mod votes;
 
 use std::collections::HashMap;

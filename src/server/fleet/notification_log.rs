@@ -10,7 +10,7 @@ use steerdns_core::observability::alert::notification::{AlertEvent, Notification
 use steerdns_io::clock::{duration_to_millis, unix_now};
 use steerdns_io::fleet::notification_log::{
     DELIVERY_PROGRESS_KEY, DeliveryProgress, NOTIFICATION_KEY_PREFIX, NotificationRecord, PeerDeliveryStatus,
-    PeerNotificationIndex,
+    PeerNotificationIndex, notifier_id,
 };
 
 /// How long a notification is remembered. One for firing alerts is remembered at least until they resolve.
@@ -59,7 +59,8 @@ impl NotificationLog {
     /// time in milliseconds, and queues its delivery progress to be gossiped to peers.
     pub(super) fn new() -> NotificationLog {
         let first_number = duration_to_millis(unix_now());
-        let delivered = DeliveryProgress { from: first_number, next: first_number, waiting: BTreeMap::new() };
+        let delivered =
+            DeliveryProgress { from: first_number, next: first_number, ..DeliveryProgress::default() };
         let unpublished = BTreeMap::from([(DELIVERY_PROGRESS_KEY.to_owned(), to_json(&delivered))]);
         NotificationLog { entries: VecDeque::new(), delivered, unpublished }
     }
@@ -138,18 +139,20 @@ impl NotificationLog {
         }
     }
 
-    /// Updates the delivery progress from `undelivered`, the notifications still queued, and returns the
+    /// Updates the delivery progress from the queues of the alert destinations in `dispatcher`, and returns the
     /// gossip keys and values about sent notifications that have changed since the last call.
     /// `has_legacy_peer` adds them in the previous release's format.
     pub(super) fn take_gossip_updates(
         &mut self,
-        undelivered: &QueuedNotifications,
+        dispatcher: &NotifierSet,
         has_legacy_peer: bool,
         now: Instant,
     ) -> BTreeMap<String, String> {
         let last = self.delivered.clone();
         if self.has_in_flight() {
-            self.update_in_flight(undelivered);
+            self.update_in_flight(&dispatcher.undelivered());
+            let sending = dispatcher.running_first_attempts().into_iter().map(|name| notifier_id(&name));
+            self.delivered.sending = sending.filter(|id| self.delivered.waiting.contains_key(id)).collect();
         }
         self.prune(now);
         if self.delivered != last || !self.unpublished.is_empty() {
@@ -174,9 +177,8 @@ impl NotificationLog {
                 let Some(entry) = by_pointer.get_mut(&Arc::as_ptr(notification)) else { continue };
                 entry.is_in_flight = true;
                 let number = entry.notice.number;
-                if let Some((_, notifier_id)) = entry.notifiers.iter().find(|(notifier, _)| notifier == name)
-                {
-                    self.delivered.waiting.entry(*notifier_id).or_insert(number);
+                if let Some((_, id)) = entry.notifiers.iter().find(|(notifier, _)| notifier == name) {
+                    self.delivered.waiting.entry(*id).or_insert(number);
                 }
             }
         }
