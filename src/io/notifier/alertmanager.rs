@@ -20,6 +20,7 @@ use steerdns_core::observability::alert::condition::AlertKey;
 use steerdns_core::observability::alert::message::to_alertmanager_json;
 use steerdns_core::observability::alert::notification::Alert;
 use steerdns_core::observability::alert::receiver::WebhookEndpoint;
+use steerdns_core::observability::alert::receiver_failures::is_about_destination;
 
 /// How often an unchanged list is resent.
 const RESEND_INTERVAL: Duration = Duration::from_secs(60);
@@ -77,7 +78,10 @@ async fn run_report_loop<Posting: Future<Output = Result<(), DeliveryError>>>(
     loop {
         let current: BTreeMap<AlertKey, Alert> = {
             let alerts = firing.borrow_and_update();
-            let selected = alerts.iter().filter(|alert| destination.receiver.filter.matches(alert));
+            let selected = alerts.iter().filter(|alert| {
+                destination.receiver.filter.matches(alert)
+                    && !is_about_destination(alert, &destination.receiver.name)
+            });
             selected.map(|alert| (alert.identity.clone(), alert.clone())).collect()
         };
         reported.retain(|identity, alert| {

@@ -236,6 +236,7 @@ async fn run_alerting(
             server_wide.extend(masked.update(&snapshot, Instant::now(), now));
             server_wide.extend(stats.segment_mismatches(&snapshot, Instant::now()).conditions(now));
             server_wide.extend(fleet.alert_conditions(now));
+            server_wide.extend(notifiers.failure_conditions(now));
             server_wide.extend(restored_conditions.active_conditions(
                 &snapshot,
                 &server_wide,

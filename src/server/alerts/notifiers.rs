@@ -2,17 +2,23 @@
 //! not delay the others.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-use super::AlertInputs;
+use super::{AlertInputs, unix_now};
 use crate::history::{HistoryWriter, deliveries};
+use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::observability::alert::active::{ActiveAlerts, NotificationCount};
+use steerdns_core::observability::alert::condition::AlertCondition;
 use steerdns_core::observability::alert::notification::{Alert, Notification};
 use steerdns_core::observability::alert::receiver::DeliveryMethod;
-use steerdns_io::notifier::{self, DeliveryQueue, NotifyDestination};
+use steerdns_core::observability::alert::receiver_failures::{ReceiverFailureMonitor, is_about_destination};
+use steerdns_io::notifier::{
+    self, DeliveryCallback, DeliveryError, DeliveryPayload, DeliveryQueue, NotifyDestination,
+};
 
 /// The notifiers of all configured receivers.
 pub(crate) struct NotifierSet {
@@ -25,6 +31,7 @@ pub(crate) struct NotifierSet {
 struct RunningNotifier {
     notifier: NotifyDestination,
     queue: Arc<DeliveryQueue>,
+    failures: Arc<Mutex<ReceiverFailureMonitor>>,
     task: JoinHandle<()>,
 }
 
@@ -65,7 +72,11 @@ impl NotifierSet {
                 None => Arc::default(),
             };
             let counters = self.active_alerts.receiver_counters(&notifier.receiver.name);
-            let delivery_log = deliveries::delivery_callback(&self.history_writer, &notifier);
+            let failures: Arc<Mutex<ReceiverFailureMonitor>> = Arc::default();
+            let delivery_log = track_failures(
+                Arc::clone(&failures),
+                deliveries::delivery_callback(&self.history_writer, &notifier),
+            );
             let task = match &notifier.receiver.delivery {
                 DeliveryMethod::Alertmanager(hook) => {
                     let firing = self.firing.subscribe();
@@ -87,7 +98,7 @@ impl NotifierSet {
                     delivery_log,
                 )),
             };
-            self.notifiers.insert(name, RunningNotifier { notifier, queue, task });
+            self.notifiers.insert(name, RunningNotifier { notifier, queue, failures, task });
         }
     }
 
@@ -105,10 +116,11 @@ impl NotifierSet {
     }
 
     /// Queues an alert notification for every alert receiver (such as a webhook or email) that subscribes to
-    /// it.
+    /// it, except one whose failure it reports.
     pub(crate) fn broadcast(&self, notification: Arc<Notification>) {
-        for running in self.notifiers.values() {
-            if running.notifier.receiver.accepts_notification(&notification) {
+        for (name, running) in &self.notifiers {
+            let is_subject = notification.alerts.iter().any(|alert| is_about_destination(alert, name));
+            if !is_subject && running.notifier.receiver.accepts_notification(&notification) {
                 self.enqueue(running, Arc::clone(&notification));
             }
         }
@@ -169,6 +181,23 @@ impl NotifierSet {
         });
     }
 
+    /// Returns an alert condition for each alert destination whose notifications are not being delivered.
+    /// `now` is Unix time.
+    pub(crate) fn failure_conditions(&self, now: Duration) -> Vec<AlertCondition> {
+        let mut conditions = Vec::new();
+        for (name, running) in &self.notifiers {
+            // An Alertmanager has no queue: its task retries until it succeeds.
+            let has_queue = !matches!(running.notifier.receiver.delivery, DeliveryMethod::Alertmanager(_));
+            let is_idle = has_queue && running.queue.is_empty();
+            let mut failures = lock_ignore_poison(&running.failures);
+            if is_idle {
+                failures.record_empty_queue(now);
+            }
+            conditions.extend(failures.condition(name, now));
+        }
+        conditions
+    }
+
     /// Returns the names of the alert destinations to which a notification is being sent for the first time.
     pub(crate) fn running_first_attempts(&self) -> Vec<Arc<str>> {
         let sending = self.notifiers.iter().filter(|(_, running)| running.queue.is_first_attempt_running());
@@ -190,4 +219,21 @@ impl Drop for NotifierSet {
     fn drop(&mut self) {
         self.notifiers.values().for_each(|running| running.task.abort());
     }
+}
+
+/// Returns a callback that records the result of each attempt to deliver an alert in `failures`, and then
+/// passes it on to `next`.
+fn track_failures(failures: Arc<Mutex<ReceiverFailureMonitor>>, next: DeliveryCallback) -> DeliveryCallback {
+    Arc::new(move |payload: DeliveryPayload<'_>, result: &Result<(), DeliveryError>| {
+        let mut failures = lock_ignore_poison(&failures);
+        match (result, payload) {
+            (Ok(()), _) => failures.record_success(),
+            (Err(DeliveryError::Permanent(reason)), DeliveryPayload::Notification(_)) => {
+                failures.record_drop(reason, unix_now());
+            }
+            (Err(error), _) => failures.record_failure(&error.to_string(), unix_now()),
+        }
+        drop(failures);
+        next(payload, result);
+    })
 }

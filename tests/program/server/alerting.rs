@@ -157,6 +157,36 @@ fn a_failing_receiver_is_retried_and_a_hanging_one_does_not_delay_others() {
 }
 
 #[test]
+fn a_failing_receiver_is_reported_in_status_and_to_the_other_receivers() {
+    // Status 404 is retried, whereas status 400 drops the notification.
+    let deleted = MockWebhook::with_handler(|_| (404, "no_service".into()));
+    let (revoked, other) = (MockWebhook::start(&[MockReply::Status(400); 2]), MockWebhook::start(&[]));
+    let receivers = [
+        webhook_config("nightchat", &deleted, ""),
+        webhook_config("pager", &revoked, "alerts = [\"NodeDown\"]"),
+        webhook_config("other", &other, "alerts = [\"ReceiverFailing\"]"),
+    ];
+    let mut fixture = fixture_with_receivers(&receivers.concat());
+    let server = fixture.start_warm_server();
+    fixture.backends[0].close();
+    let is_notified = |status: &str, text: &str| {
+        let requests = other.wait_for_requests(0);
+        requests
+            .iter()
+            .any(|request| request.body["status"] == status && request.body.to_string().contains(text))
+    };
+    for problem in ["receiver nightchat: status 404: no_service", "receiver pager: status 400"] {
+        wait_until("the other receiver is notified", || is_notified("firing", problem));
+        let status = server.cli_stdout(&["status", "--format", "json"]);
+        assert!(status.contains(problem), "{status}");
+    }
+    // The pager accepts the resolution of the node's alert.
+    fixture.backends[0].open();
+    wait_until("the pager's alert resolves", || is_notified("resolved", "receiver pager"));
+    assert!(!is_notified("resolved", "receiver nightchat"));
+}
+
+#[test]
 fn undelivered_notifications_are_sent_after_a_restart() {
     let hook = MockWebhook::start(&[MockReply::Status(500)]);
     let mut fixture = fixture_with_receivers(&webhook_config("chat", &hook, ""));
@@ -239,7 +269,8 @@ fn a_rejected_or_full_mailbox_does_not_affect_others_or_cause_duplicates() {
         "[alert.to.mail]\nkind = \"email\"\nserver = \"{}\"\ntls = \"none\"\nfrom = \"steerdns@example.com\"\n{to}",
         smtp_server.address
     );
-    let mut fixture = fixture_with_receivers(&mail);
+    // Without the filter, the other mailboxes would also be notified of the rejections.
+    let mut fixture = fixture_with_receivers(&format!("{mail}alerts = [\"NodeDown\"]\n"));
     let server = fixture.start_warm_server();
     fixture.backends[0].close();
     let mailboxes = |mails: Vec<(String, String)>| mails.into_iter().map(|(to, _)| to).collect::<Vec<_>>();

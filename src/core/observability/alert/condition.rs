@@ -141,13 +141,15 @@ pub enum AlertKind {
     WildcardMasked,
     /// Nodes that a service can return to the same client list different HLS segments.
     SegmentsDiffer,
+    /// Notifications to a receiver keep failing, or one was rejected and dropped.
+    ReceiverFailing,
     /// Not a real problem: an operator is testing a receiver.
     Test,
 }
 
 impl AlertKind {
     /// All kinds except [`AlertKind::Test`].
-    pub const ALL: [AlertKind; 50] = [
+    pub const ALL: [AlertKind; 51] = [
         AlertKind::AllDown,
         AlertKind::NamesDown,
         AlertKind::VantageInDoubt,
@@ -198,6 +200,7 @@ impl AlertKind {
         AlertKind::UpdatesRejected,
         AlertKind::WildcardMasked,
         AlertKind::SegmentsDiffer,
+        AlertKind::ReceiverFailing,
     ];
 
     /// Returns the stable name used in messages, metrics and Alertmanager's `alertname`.
@@ -253,6 +256,7 @@ impl AlertKind {
             AlertKind::UpdatesRejected => "UpdatesRejected",
             AlertKind::WildcardMasked => "WildcardMasked",
             AlertKind::SegmentsDiffer => "SegmentsDiffer",
+            AlertKind::ReceiverFailing => "ReceiverFailing",
             AlertKind::Test => "Test",
         }
     }
@@ -303,6 +307,7 @@ impl AlertKind {
             | AlertKind::ClientsUnlocated
             | AlertKind::UpdatesRejected
             | AlertKind::WildcardMasked
+            | AlertKind::ReceiverFailing
             | AlertKind::SecondaryBehind => AlertSeverity::Warning,
             AlertKind::OverrideExpiring
             | AlertKind::OverrideExpired
@@ -355,6 +360,7 @@ impl AlertKind {
                 | AlertKind::ClientsUnlocated
                 | AlertKind::UpdatesRejected
                 | AlertKind::SegmentsDiffer
+                | AlertKind::ReceiverFailing
                 | AlertKind::Test
         )
     }
@@ -402,6 +408,8 @@ pub enum AlertLabel {
     Key,
     /// A name in a dynamic zone.
     Name,
+    /// The name of an alert receiver, followed by the recipient for email.
+    Receiver,
 }
 
 impl AlertLabel {
@@ -424,6 +432,7 @@ impl AlertLabel {
             AlertLabel::Secondary => "secondary",
             AlertLabel::Key => "key",
             AlertLabel::Name => "name",
+            AlertLabel::Receiver => "receiver",
         }
     }
 }

@@ -34,6 +34,7 @@ mod overloaded;
 mod overridden;
 pub mod queue;
 pub mod receiver;
+pub mod receiver_failures;
 pub mod rejected;
 pub mod runbook;
 pub mod secondaries;

@@ -381,6 +381,7 @@ impl<'s> ViewerImpactAnalyzer<'s> {
             | AlertKind::ClockOff
             | AlertKind::SecondaryBehind
             | AlertKind::SecondaryOldTls
+            | AlertKind::ReceiverFailing
             | AlertKind::Test => ViewerImpact::Unaffected,
         }
     }
