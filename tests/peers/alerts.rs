@@ -1,5 +1,5 @@
-//! Tests alert delivery to real receivers: Alertmanager, and a mail server (aiosmtpd) with STARTTLS and
-//! authentication.
+//! Tests alert delivery to real receivers: Alertmanager, a mail server (aiosmtpd) with STARTTLS and
+//! authentication, and webhooks behind an HTTP proxy (Tinyproxy).
 #![cfg(unix)]
 
 use crate::support::report_missing;
@@ -243,4 +243,77 @@ fn mail_is_sent_only_with_trusted_tls_and_a_valid_password() {
     fixture.write_file("password", "wrong\n");
     let (succeeded, stdout) = run_alert_test(&config);
     assert!(!succeeded && stdout.contains("535"), "{stdout}");
+}
+
+const TINYPROXY: &str = "/usr/bin/tinyproxy";
+
+/// A webhook with a plaintext port and a TLS port, which it prints first. For each request, it prints the path
+/// and whether the request had a `Proxy-Authorization` header.
+const WEBHOOK_SERVER: &str = r#"
+import http.server, ssl, threading
+class Handler(http.server.BaseHTTPRequestHandler):
+    def do_POST(self):
+        self.rfile.read(int(self.headers["content-length"]))
+        print(self.path, "proxy-authorization" in self.headers, flush=True)
+        self.send_response(204)
+        self.end_headers()
+context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
+context.load_cert_chain("cert.pem", "key.pem")
+plain, tls = (http.server.HTTPServer(("127.0.0.1", 0), Handler) for _ in range(2))
+tls.socket = context.wrap_socket(tls.socket, server_side=True)
+for server in plain, tls:
+    print(server.server_port, flush=True)
+threading.Thread(target=plain.serve_forever).start()
+tls.serve_forever()
+"#;
+
+#[test]
+fn webhooks_are_reached_through_a_proxy_that_requires_a_password() {
+    if !Path::new(TINYPROXY).exists() {
+        return report_missing("tinyproxy-bin");
+    }
+    let fixture = ServerFixture::new();
+    let certificate = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
+    fixture.write_file("cert.pem", &certificate.cert.pem());
+    fixture.write_file("key.pem", &certificate.signing_key.serialize_pem());
+    let spawn = |program: &str, args: &[&str], stdout: Stdio| {
+        let mut command = Command::new(program);
+        command.args(args).current_dir(fixture.path("")).stdin(Stdio::null()).stdout(stdout);
+        ChildGuard(command.spawn().unwrap())
+    };
+    let mut webhook = spawn(PYTHON, &["-c", WEBHOOK_SERVER], Stdio::piped());
+    let lines = stdout_lines(&mut webhook.0);
+    let next_line = || lines.recv_timeout(TEST_TIMEOUT).unwrap();
+    let (plain_port, tls_port, proxy_addr) = (next_line(), next_line(), free_port());
+    let proxy_config = format!(
+        "Listen 127.0.0.1\nPort {}\nTimeout 60\nMaxClients 10\nConnectPort {tls_port}\nBasicAuth ana s3cret\n",
+        proxy_addr.port()
+    );
+    fixture.write_file("tinyproxy.conf", &proxy_config);
+    let log_file = File::create(fixture.path("tinyproxy.log")).unwrap();
+    let _proxy = spawn(TINYPROXY, &["-d", "-c", "tinyproxy.conf"], log_file.into());
+    let log = || std::fs::read_to_string(fixture.path("tinyproxy.log")).unwrap_or_default();
+    wait_until_with_details("Tinyproxy listens", || TcpStream::connect(proxy_addr).is_ok(), log);
+    let common = format!(
+        "kind = \"webhook\"\nsend_resolved = false\nproxy = \"http://{proxy_addr}\"\nproxy_user = \"ana\"\n\
+         proxy_password_file = \"password\"\n"
+    );
+    let config = format!(
+        "{SERVER_TOML}[alert.to.plain]\n{common}url = \"http://127.0.0.1:{plain_port}/plain\"\n\
+         [alert.to.tls]\n{common}url = \"https://127.0.0.1:{tls_port}/tls\"\nroots = \"cert.pem\"\n"
+    );
+    let run_alert_test = |config: &str, password: &str| {
+        fixture.write_file("steerdns.toml", config);
+        fixture.write_file("password", password);
+        let output = run_steerdns(&["alert", "test"], &fixture.config_path());
+        String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
+    };
+    let expected = "plain: delivered the test alert\ntls: delivered the test alert\n";
+    assert_eq!(run_alert_test(&config, "s3cret\n"), expected, "{}", log());
+    assert_eq!([next_line(), next_line()], ["/plain False", "/tls False"]);
+    let output = run_alert_test(&config, "wr0ngpassword\n");
+    assert!(output.matches("status 40").count() == 2 && !output.contains("wr0ngpassword"), "{output}");
+    // The receiver's certificate is verified through the tunnel.
+    let output = run_alert_test(&config.replace("roots = \"cert.pem\"\n", ""), "s3cret\n");
+    assert!(output.contains("invalid peer certificate"), "{output}");
 }

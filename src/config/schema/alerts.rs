@@ -1,8 +1,8 @@
 //! The schema of `[alert]`.
 
 use super::checks::{JSON_VALUES, STATUS_CODES};
-use super::key::ValueType::{Boolean, Duration, Enum, List, Map, NonEmptyList, Secret, Text};
-use super::key::{TableSchema, ValueType, enum_keywords, optional_key, required_key};
+use super::key::ValueType::{AnyOf, Boolean, Duration, Enum, List, Map, NonEmptyList, Secret, Text};
+use super::key::{KeySchema, TableSchema, ValueType, enum_keywords, optional_key, required_key};
 use steerdns_core::observability::alert::condition::AlertSeverity;
 use steerdns_core::observability::alert::receiver::MailTls;
 use steerdns_core::observability::alert::runbook::DEFAULT_RUNBOOK_PATH;
@@ -54,6 +54,15 @@ pub(super) static ALERT: TableSchema = TableSchema::new(&[
          placeholder, the lowercase alert name is appended as a URL fragment.",
     ),
     optional_key(
+        "proxy",
+        PROXY,
+        "",
+        "HTTP proxy for all receivers that use HTTP, except those on a loopback address. Environment \
+         variables such as `HTTPS_PROXY` are ignored.",
+    ),
+    PROXY_USER,
+    PROXY_PASSWORD_FILE,
+    optional_key(
         "to",
         Map("oncall", &ValueType::Table(&RECEIVER)),
         "",
@@ -65,6 +74,19 @@ pub(super) static ALERT: TableSchema = TableSchema::new(&[
 const HTTP_KINDS: &[&str] = &["alertmanager", "webhook", "slack", "pagerduty", "dingtalk", "feishu", "wecom"];
 const CHAT_BOT_KINDS: &[&str] = &["dingtalk", "feishu", "wecom"];
 const SECRET_FILE: ValueType = Text("path", "oncall.token");
+const PROXY: ValueType = AnyOf(&[Secret("HTTP URL", "http://proxy.example.com:3128"), Boolean]);
+const PROXY_USER: KeySchema = optional_key(
+    "proxy_user",
+    Secret("text", "steerdns"),
+    "",
+    "Username for basic authentication with `proxy`. Requires `proxy_password_file`.",
+);
+const PROXY_PASSWORD_FILE: KeySchema = optional_key(
+    "proxy_password_file",
+    Text("path", "proxy.password"),
+    "",
+    "File containing the password for `proxy`. Requires `proxy_user`.",
+);
 const BODY: ValueType = Secret("JSON with placeholders", "{\"text\": \"{{summary}}\"}");
 
 static RECEIVER: TableSchema = TableSchema::new(&[
@@ -150,6 +172,16 @@ static RECEIVER: TableSchema = TableSchema::new(&[
         "Request headers. `{{token}}` expands to the secret in `token_file`.",
     )
     .for_kinds(HTTP_KINDS),
+    optional_key(
+        "proxy",
+        PROXY,
+        "",
+        "HTTP proxy for this receiver, or `false` to connect directly. Replaces the proxy in `[alert]`, \
+         including its credentials. The value `true` is not valid.",
+    )
+    .for_kinds(HTTP_KINDS),
+    PROXY_USER.for_kinds(HTTP_KINDS),
+    PROXY_PASSWORD_FILE.for_kinds(HTTP_KINDS),
     optional_key(
         "token_file",
         SECRET_FILE,

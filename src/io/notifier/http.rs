@@ -18,14 +18,14 @@ use tokio::time::timeout;
 
 use super::redact::SecretRedactor;
 use super::response::{self, MAX_RETRY_AFTER, WebhookResponse};
-use super::{DeliveryError, MAX_RESPONSE_BYTES, tls, with_timeout};
+use super::{DeliveryError, MAX_RESPONSE_BYTES, proxy, tls, with_timeout};
 use crate::clock::unix_now;
 use steerdns_core::base::io_error;
 use steerdns_core::observability::alert::condition::sanitize_line;
 use steerdns_core::observability::alert::receiver::{ChatPlatform, SecretString, WebhookEndpoint};
 
 /// Maximum size of the response status line and headers.
-const MAX_HEAD_BYTES: usize = 64 * 1024;
+pub(super) const MAX_HEAD_BYTES: usize = 64 * 1024;
 /// Overall timeout for one POST.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 /// Timeout for the response body, unless the body is needed to confirm delivery.
@@ -48,7 +48,10 @@ pub(super) async fn post(
         if platform.is_some() || endpoint.expect.is_some() { REQUEST_TIMEOUT } else { BODY_TIMEOUT };
     let mut response = None;
     let result = async {
-        let stream = connect_tcp(&endpoint.host, endpoint.port).await?;
+        let stream = match &endpoint.proxy {
+            Some(via) => proxy::connect(via, endpoint).await?,
+            None => connect_tcp(&endpoint.host, endpoint.port).await?,
+        };
         if endpoint.is_tls {
             let stream =
                 tls::handshake(stream, &endpoint.host, endpoint.root_certs.as_deref(), &["http/1.1"]).await?;
@@ -75,11 +78,18 @@ fn build_request(
     path: &SecretString,
     body: String,
 ) -> Result<Request<Full<Bytes>>, DeliveryError> {
-    let host =
-        if endpoint.host.contains(':') { format!("[{}]", endpoint.host) } else { endpoint.host.clone() };
+    let host = format_host(&endpoint.host);
     let default_port = if endpoint.is_tls { 443 } else { 80 };
     let host = if endpoint.port == default_port { host } else { format!("{host}:{}", endpoint.port) };
-    let mut request = Request::post(&path.0)
+    let request = match &endpoint.proxy {
+        // The proxy forwards a plaintext request (RFC 9112 §3.2.2). In a tunnel, the receiver would get the
+        // proxy's credentials.
+        Some(via) if !endpoint.is_tls => {
+            proxy::authorize(Request::post(format!("http://{host}{}", path.0)), via)
+        }
+        _ => Request::post(&path.0),
+    };
+    let mut request = request
         .header(HOST, host)
         .header(CONNECTION, "close")
         .header(USER_AGENT, concat!("steerdns/", env!("CARGO_PKG_VERSION")));
@@ -91,6 +101,11 @@ fn build_request(
     }
     let body = Full::new(Bytes::from(body));
     request.body(body).map_err(|error| DeliveryError::Transient(format!("cannot build the request: {error}")))
+}
+
+/// Formats a hostname or IP address as it appears in a URL: an IPv6 address gets brackets.
+pub(super) fn format_host(host: &str) -> String {
+    if host.contains(':') { format!("[{host}]") } else { host.to_owned() }
 }
 
 /// Resolves `host` and connects to the first address that accepts the connection.

@@ -8,6 +8,7 @@
 //!   deliver_notification   sends one notification; falls back to its summary if it is rejected
 //!     chat_bot  builds the request for DingTalk, Feishu or WeCom
 //!     http      sends one POST on a new connection   tls     TLS handshake   response  classifies the response
+//!     proxy     connects through an HTTP proxy
 //!     exec      runs a program once                  redact  removes secrets from a receiver's output
 //!     mail      sends one email to one recipient     smtp    opens the SMTP connection
 //! ```
@@ -18,6 +19,7 @@ mod chat_bot;
 mod exec;
 pub(crate) mod http;
 mod mail;
+mod proxy;
 mod rate_limit;
 mod redact;
 mod response;

@@ -3,6 +3,7 @@
 
 use std::cmp::Reverse;
 
+use super::proxy::encode_credentials;
 use steerdns_core::observability::alert::condition::sanitize_line;
 use steerdns_core::observability::alert::receiver::{ExecReceiverConfig, SecretString, WebhookEndpoint};
 
@@ -14,8 +15,9 @@ const LONG_SECRET_BYTES: usize = 8;
 pub(super) struct SecretRedactor(Vec<String>);
 
 impl SecretRedactor {
-    /// Creates a redactor that masks the secrets of a webhook request to `path`: the endpoint's token, and
-    /// anything in the path or headers that looks like one, since operators may put it there.
+    /// Creates a redactor that masks the secrets of a webhook request to `path`: the endpoint's token, its
+    /// proxy's credentials, and anything in the path or headers that looks like a secret, since operators may
+    /// put one there.
     pub(super) fn for_request(endpoint: &WebhookEndpoint, path: &SecretString) -> SecretRedactor {
         let headers =
             endpoint.headers.iter().filter(|(name, _)| name != "content-type").map(|(_, value)| value);
@@ -24,6 +26,11 @@ impl SecretRedactor {
             pieces.filter(|piece| looks_like_secret(piece)).map(str::to_owned).collect();
         if let Some(SecretString(token)) = &endpoint.token {
             secrets.extend([token.clone(), form_urlencoded::byte_serialize(token.as_bytes()).collect()]);
+        }
+        if let Some(proxy) = &endpoint.proxy {
+            secrets.extend(proxy.login.iter().map(|(_, password)| password.0.clone()));
+            // An error page may percent-encode the padding.
+            secrets.extend(encode_credentials(proxy).map(|encoded| encoded.trim_end_matches('=').to_owned()));
         }
         SecretRedactor::new(secrets)
     }

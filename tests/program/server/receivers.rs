@@ -3,6 +3,7 @@
 
 mod exec;
 mod mock_services;
+mod proxy;
 
 use serde_json::{Value, json};
 

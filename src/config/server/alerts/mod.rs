@@ -5,6 +5,7 @@ mod chat_bot;
 mod exec;
 mod filter;
 mod mail;
+mod proxy;
 mod raw;
 mod resolve;
 mod webhook;
@@ -14,6 +15,7 @@ use self::body::{ALERT_BODY, template_diagnostic};
 use self::exec::parse_exec_receiver;
 use self::filter::parse_alert_filter;
 use self::mail::parse_email_receiver;
+use self::proxy::{ProxySetting, parse_proxy, select_proxy};
 pub use self::raw::RawAlertConfig;
 use self::raw::{RECEIVERS_MAX, RawDeliveryMethod, RawReceiver};
 pub(crate) use self::raw::{RawDelivery, ReceiverKindTag};
@@ -64,7 +66,10 @@ pub(crate) fn parse_alerts(mut table: TableReader<'_>, diagnostics: &mut Vec<Dia
             diagnostics.push(Diagnostic::error(to.key_span, message));
         }
     }
-    let receivers = table.take_named_entries("to", diagnostics, parse_receiver);
+    let proxy = parse_proxy(&mut table, diagnostics);
+    let receivers = table.take_named_entries("to", diagnostics, |value, diagnostics| {
+        parse_receiver(value, &proxy, diagnostics)
+    });
     table.finish(diagnostics);
     RawAlertConfig { timing, database_age, measurements_age, runbook, receivers }
 }
@@ -87,8 +92,13 @@ fn parse_runbook(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> 
 }
 
 /// Parses one `[alert.to.…]` table, which defines a destination for alerts, such as a webhook or an email
-/// address. Returns `None` if its delivery settings are invalid.
-fn parse_receiver(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<RawReceiver> {
+/// address. `default_proxy` is the HTTP proxy of `[alert]`. Returns `None` if its delivery settings are
+/// invalid.
+fn parse_receiver(
+    value: &ConfigValue<'_>,
+    default_proxy: &ProxySetting,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Option<RawReceiver> {
     let name = value.parse_key_as_label("receiver", diagnostics).value;
     let mut table = value.parse_named_table("receiver", diagnostics)?;
     let kind = table.take_kind(&KINDS, diagnostics);
@@ -96,8 +106,13 @@ fn parse_receiver(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) ->
     // Alertmanager decides this for each of its own receivers.
     let send_resolved =
         kind == Some(ReceiverKindTag::Alertmanager) || table.take_bool("send_resolved", diagnostics);
+    let own_proxy = match kind {
+        Some(ReceiverKindTag::Exec | ReceiverKindTag::Email) | None => ProxySetting::Unset,
+        Some(_) => parse_proxy(&mut table, diagnostics),
+    };
     let delivery = parse_delivery(table, kind, &ALERT_BODY, diagnostics)?;
-    Some(RawReceiver { name, filter, regions, send_resolved, delivery })
+    let proxy = select_proxy(&delivery, own_proxy, default_proxy, diagnostics);
+    Some(RawReceiver { name, filter, regions, send_resolved, delivery, proxy })
 }
 
 /// Parses the remaining keys in `table` as the delivery settings (HTTP, email or a program, according to

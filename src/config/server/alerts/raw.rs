@@ -30,7 +30,9 @@ impl RawAlertConfig {
     /// Returns the paths of the files that hold the tokens, passwords, signing secrets and environment
     /// variables of all alert receivers.
     pub fn secret_files(&self) -> impl Iterator<Item = &SpannedValue<PathBuf>> {
-        self.receivers.iter().flat_map(|receiver| receiver.delivery.secret_files())
+        let proxies = self.receivers.iter().filter_map(|receiver| receiver.proxy.as_ref());
+        let passwords = proxies.filter_map(|proxy| proxy.password_file.as_ref());
+        self.receivers.iter().flat_map(|receiver| receiver.delivery.secret_files()).chain(passwords)
     }
 
     /// Returns the region names in the `regions` filters of all alert receivers, with their spans.
@@ -48,6 +50,17 @@ pub(super) struct RawReceiver {
     pub(super) regions: Vec<SpannedValue<Arc<str>>>,
     pub(super) send_resolved: bool,
     pub(super) delivery: RawDelivery,
+    /// The receiver's own HTTP proxy, or the one that it inherits from `[alert]`.
+    pub(super) proxy: Option<RawProxy>,
+}
+
+/// An HTTP proxy whose password has not been read.
+#[derive(Clone, Debug)]
+pub(super) struct RawProxy {
+    pub(super) host: String,
+    pub(super) port: u16,
+    pub(super) user: Option<String>,
+    pub(super) password_file: Option<SpannedValue<PathBuf>>,
 }
 
 /// The delivery settings of a receiver or an eviction hook, whose files have not been read.

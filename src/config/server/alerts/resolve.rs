@@ -9,12 +9,14 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
 use super::exec::parse_env_file;
-use super::raw::{RawAlertConfig, RawDelivery, RawDeliveryMethod, RawPayload, RawReceiver, ReceiverUrl};
+use super::raw::{
+    RawAlertConfig, RawDelivery, RawDeliveryMethod, RawPayload, RawProxy, RawReceiver, ReceiverUrl,
+};
 use crate::diagnostic::{Diagnostic, SourceSpan};
 use crate::document::SpannedValue;
 use crate::text::wording::format_value;
 use steerdns_core::observability::alert::receiver::{
-    AlertReceiver, AlertingConfig, ChatBotConfig, DeliveryMethod, EmailConfig, ExecReceiverConfig,
+    AlertReceiver, AlertingConfig, ChatBotConfig, DeliveryMethod, EmailConfig, ExecReceiverConfig, HttpProxy,
     SecretString, WebhookEndpoint,
 };
 use steerdns_core::observability::alert::template::MessageTemplate;
@@ -30,9 +32,24 @@ pub fn resolve_alerts(
     read_file: &dyn Fn(&Path) -> io::Result<Vec<u8>>,
     diagnostics: &mut Vec<Diagnostic>,
 ) -> AlertingConfig {
-    let mut receivers = BTreeMap::new();
+    let (mut receivers, mut proxy_passwords) = (BTreeMap::new(), BTreeMap::new());
     for receiver in &raw.receivers {
-        let Some(delivery) = resolve_delivery(&receiver.delivery, read_file, diagnostics) else { continue };
+        let Some(mut delivery) = resolve_delivery(&receiver.delivery, read_file, diagnostics) else {
+            continue;
+        };
+        if let Some(proxy) = &receiver.proxy
+            && let DeliveryMethod::Alertmanager(endpoint)
+            | DeliveryMethod::Webhook(endpoint, ..)
+            | DeliveryMethod::ChatBot(endpoint, _) = &mut delivery
+        {
+            // Receivers share the proxy of `[alert]`, whose errors are reported only once.
+            let resolved = proxy_passwords
+                .entry(proxy.password_file.as_ref().map(|file| file.value.clone()))
+                .or_insert_with(|| read_proxy_password(proxy, read_file, diagnostics));
+            let Some(password) = resolved.clone() else { continue };
+            let RawProxy { host, port, user, .. } = proxy.clone();
+            endpoint.proxy = Some(HttpProxy { host, port, login: user.zip(password) });
+        }
         let RawReceiver { name, filter, send_resolved, .. } = receiver.clone();
         let runbook = raw.runbook.clone();
         receivers.insert(
@@ -75,8 +92,17 @@ pub(crate) fn resolve_delivery(
             }
             let path = render(&url.path);
             let ReceiverUrl { is_tls, host, port, .. } = url;
-            let hook =
-                WebhookEndpoint { is_tls, host, port, path, headers, token, root_certs: roots, expect };
+            let hook = WebhookEndpoint {
+                is_tls,
+                host,
+                port,
+                path,
+                headers,
+                token,
+                root_certs: roots,
+                expect,
+                proxy: None,
+            };
             match payload {
                 RawPayload::Alerts => {
                     let path = &hook.path.0;
@@ -109,6 +135,16 @@ pub(crate) fn resolve_delivery(
             DeliveryMethod::Email(EmailConfig { login: user.zip(token), root_certs: roots, ..mail })
         }
     })
+}
+
+/// Reads the password of an HTTP proxy with `read_file`. Returns `Some(None)` if the proxy has no password,
+/// and `None` if the file is unusable.
+fn read_proxy_password(
+    proxy: &RawProxy,
+    read_file: &dyn Fn(&Path) -> io::Result<Vec<u8>>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Option<Option<SecretString>> {
+    read_optional_file(&proxy.password_file, |path| read_secret_file(path, true, read_file, diagnostics))
 }
 
 /// Applies `read` to an optional path. Returns `Some(None)` if there is no path, and `None` if the file is

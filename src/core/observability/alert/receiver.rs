@@ -100,6 +100,19 @@ pub struct WebhookEndpoint {
     /// The response that counts as delivered. If `None`, any 2xx response counts unless its body is an
     /// obvious rejection.
     pub expect: Option<DeliveryCriteria>,
+    /// The proxy that requests go through, or `None` to connect directly.
+    pub proxy: Option<HttpProxy>,
+}
+
+/// A forward proxy for HTTP requests.
+#[derive(Clone, Debug, PartialEq)]
+pub struct HttpProxy {
+    /// The proxy's name or address, without brackets.
+    pub host: String,
+    /// The proxy's port.
+    pub port: u16,
+    /// User and password for Basic authentication, if the proxy requires them.
+    pub login: Option<(String, SecretString)>,
 }
 
 /// The response by which a receiver confirms that it accepted a notification.
@@ -222,6 +235,7 @@ impl WebhookEndpoint {
             token: None,
             root_certs: None,
             expect: None,
+            proxy: None,
         }
     }
 }
