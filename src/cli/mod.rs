@@ -21,7 +21,6 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
-use steerdns_config::server::ServerConfig;
 use steerdns_core::authority::plan::input::VERSION;
 use steerdns_core::base::redact::redact_url_credentials;
 use steerdns_core::topology::geo::embedded::BuiltinTable;
@@ -260,15 +259,6 @@ fn print_stdout(text: impl std::fmt::Display) -> ExitCode {
 fn block_on<T>(future: impl Future<Output = T>) -> Result<T, String> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     Ok(runtime.map_err(|error| error.to_string())?.block_on(future))
-}
-
-/// Returns the state directory for a command that writes to it. If running as root, first switches to the
-/// directory's owner, so that the server can read the new files.
-fn enter_state_dir_as_owner(server: &ServerConfig) -> Result<PathBuf, String> {
-    #[cfg(unix)]
-    return steerdns_server::process::privileges::switch_to_state_owner(server);
-    #[cfg(not(unix))]
-    Ok(server.state.clone())
 }
 
 /// Prints an error message to standard error, without the credentials of any URL in it, and returns the

@@ -5,6 +5,7 @@
 mod acme;
 mod alerting;
 mod api;
+mod audit_coverage;
 mod backups;
 mod commits;
 mod crash_recovery;

@@ -2,12 +2,13 @@
 
 use std::process::ExitCode;
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::change_args::ChangeArgs;
 use crate::cli::monitor::status_text::{json_array, json_str};
+use crate::cli::support::offline_change::{AttributionArgs, OfflineOutcome, StateDirAccess};
 use crate::cli::support::table::{format_age, format_table};
-use crate::cli::{ConfigArgs, enter_state_dir_as_owner, print_stdout, report_failure};
+use crate::cli::{ConfigArgs, print_stdout, report_failure};
 use steerdns_config::server::ServerConfig;
 use steerdns_config::text::wording::{format_count, invalid_key_reason};
 use steerdns_core::observability::alert::git_sync::short_commit_id;
@@ -38,6 +39,8 @@ enum FleetSubcommand {
         #[arg(long, value_name = "NAME")]
         name: Option<String>,
         #[command(flatten)]
+        attribution: AttributionArgs,
+        #[command(flatten)]
         config: ConfigArgs,
     },
     /// Generate a join token for another nameserver.
@@ -48,6 +51,8 @@ enum FleetSubcommand {
         /// Name of the nameserver to add
         #[arg(value_name = "NAME")]
         name: String,
+        #[command(flatten)]
+        attribution: AttributionArgs,
         #[command(flatten)]
         config: ConfigArgs,
     },
@@ -60,6 +65,8 @@ enum FleetSubcommand {
         /// If this nameserver is already a member of another fleet, leave that fleet first
         #[arg(long)]
         replace: bool,
+        #[command(flatten)]
+        attribution: AttributionArgs,
         #[command(flatten)]
         config: ConfigArgs,
     },
@@ -81,9 +88,29 @@ impl FleetArgs {
     /// servers. A removal is sent to the running server.
     pub(crate) fn run(self) -> ExitCode {
         let output = match self.subcommand {
-            FleetSubcommand::Init { name, config } => init_fleet(name, &config),
-            FleetSubcommand::Add { name, config } => add_member(&name, &config),
-            FleetSubcommand::Join { line, replace, config } => join_fleet(line, replace, &config),
+            FleetSubcommand::Init { name, attribution, config } => {
+                read_server_config(&config).and_then(|server| {
+                    let params = json!({ "command": "init", "server": name });
+                    attribution.run_audited(&server, "fleet", params, |access| {
+                        init_fleet(name, &server, &config, access)
+                    })
+                })
+            }
+            FleetSubcommand::Add { name, attribution, config } => {
+                read_server_config(&config).and_then(|server| {
+                    let params = json!({ "command": "add", "server": name });
+                    attribution.run_audited(&server, "fleet", params, |_| add_member(&name, &server))
+                })
+            }
+            FleetSubcommand::Join { line, replace, attribution, config } => {
+                read_server_config(&config).and_then(|server| {
+                    // The join token is omitted, because it contains a private key.
+                    let params = json!({ "command": "join", "replace": replace });
+                    attribution.run_audited(&server, "fleet", params, |access| {
+                        join_fleet(line, replace, &server, &config, access)
+                    })
+                })
+            }
             FleetSubcommand::Remove { name, why, change } => {
                 let request = RemoveServerRequest { server: name, who: change.operator_name(), why };
                 return change.post_and_print("/fleet/remove", &request);
@@ -130,23 +157,31 @@ fn validate_server_name(name: &str) -> Result<(), String> {
 
 /// Writes this server's fleet credentials to the state directory, first preserving an existing file that is
 /// unreadable.
-fn save_credentials(server: &ServerConfig, credentials: &FleetCredentials) -> Result<(), String> {
+fn save_credentials(
+    server: &ServerConfig,
+    credentials: &FleetCredentials,
+    access: &mut StateDirAccess<'_>,
+) -> Result<(), String> {
     let text = serde_json::to_string_pretty(credentials).map_err(|error| error.to_string())?;
     let path = server.state.join(state::CREDENTIALS_FILE);
     if path.exists() && read_credentials(&server.state).is_err() {
         // The unreadable file may hold the only copy of the fleet's CA key.
         eprintln!("{}", state::preserve_corrupt_file(&path)?);
     }
-    state::write_credentials(&enter_state_dir_as_owner(server)?, &text).map_err(|error| {
+    state::write_credentials(&access.enter()?, &text).map_err(|error| {
         format!("cannot write `{}`: {error}", server.state.join(state::CREDENTIALS_FILE).display())
     })
 }
 
 /// Creates a fleet (a group of servers that share state) with this server as its first member, and returns
 /// the text to print. `name` defaults to the server's name in `[fleet]`.
-fn init_fleet(name: Option<String>, config: &ConfigArgs) -> Result<String, String> {
-    let server = read_server_config(config)?;
-    reject_shared_ca_key(&server)?;
+fn init_fleet(
+    name: Option<String>,
+    server: &ServerConfig,
+    config: &ConfigArgs,
+    access: &mut StateDirAccess<'_>,
+) -> Result<OfflineOutcome, String> {
+    reject_shared_ca_key(server)?;
     if let Ok(existing) = read_credentials(&server.state) {
         return Err(format!(
             "this nameserver is already a member of a fleet, under the name `{}`",
@@ -159,19 +194,17 @@ fn init_fleet(name: Option<String>, config: &ConfigArgs) -> Result<String, Strin
         .or(configured_name)
         .ok_or("missing nameserver name: specify it with --name, as in `--name ns1`")?;
     validate_server_name(&name)?;
-    save_credentials(&server, &FleetCredentials::create_fleet(&name)?)?;
+    save_credentials(server, &FleetCredentials::create_fleet(&name)?, access)?;
     let next = "to add another nameserver, run `steerdns fleet add NAME` on this machine";
-    Ok(format!(
-        "created a fleet and added this nameserver as `{name}`; {next}\n{}",
-        fleet_config_hint(&server, &name, true, None, config)
-    ))
+    let summary = format!("created a fleet and added this nameserver as `{name}`");
+    let output = format!("{summary}; {next}\n{}", fleet_config_hint(server, &name, true, None, config));
+    Ok(OfflineOutcome { summary, output })
 }
 
 /// Issues credentials for `name`, a new server in this fleet (a group of servers that share state). Returns
 /// the line to pass to `steerdns fleet join` on that server.
-fn add_member(name: &str, config: &ConfigArgs) -> Result<String, String> {
+fn add_member(name: &str, server: &ServerConfig) -> Result<OfflineOutcome, String> {
     validate_server_name(name)?;
-    let server = read_server_config(config)?;
     let credentials = read_credentials(&server.state)?;
     if *credentials.name == *name {
         return Err(format!("`{name}` is this nameserver's own name; each fleet member needs a unique name"));
@@ -192,14 +225,20 @@ fn add_member(name: &str, config: &ConfigArgs) -> Result<String, String> {
         "run `steerdns fleet join -` on {name} and paste this join token (it contains a private key, so \
          transfer it securely):"
     );
-    Ok(format!("{}\n", added.to_join_token()))
+    let output = format!("{}\n", added.to_join_token());
+    Ok(OfflineOutcome { summary: format!("issued a join token for `{name}`"), output })
 }
 
 /// Joins a fleet (a group of servers that share state) by installing the credentials in `line`, or from
 /// standard input if it is `-`. Returns the text to print. `replace` allows leaving another fleet.
-fn join_fleet(mut line: String, replace: bool, config: &ConfigArgs) -> Result<String, String> {
-    let server = read_server_config(config)?;
-    reject_shared_ca_key(&server)?;
+fn join_fleet(
+    mut line: String,
+    replace: bool,
+    server: &ServerConfig,
+    config: &ConfigArgs,
+    access: &mut StateDirAccess<'_>,
+) -> Result<OfflineOutcome, String> {
+    reject_shared_ca_key(server)?;
     if line == "-" {
         line.clear();
         // Read one line, so that a terminal user does not have to send EOF.
@@ -216,9 +255,11 @@ fn join_fleet(mut line: String, replace: bool, config: &ConfigArgs) -> Result<St
             existing.name
         ));
     }
-    save_credentials(&server, &new)?;
-    let output = format!("joined the fleet as `{}`\n", new.name);
-    Ok(output + &fleet_config_hint(&server, &new.name, false, new.peer.as_deref(), config))
+    save_credentials(server, &new, access)?;
+    let summary = format!("joined the fleet as `{}`", new.name);
+    let hint = fleet_config_hint(server, &new.name, false, new.peer.as_deref(), config);
+    let output = format!("{summary}\n{hint}");
+    Ok(OfflineOutcome { summary, output })
 }
 
 /// Returns instructions for adding or correcting `[fleet]` in steerdns.toml so that this server is called

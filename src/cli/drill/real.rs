@@ -114,13 +114,13 @@ impl LiveDrillArgs {
             () = monitor.find_affected_answers() => {}
             () = signals.recv() => return Err(DrillError::Canceled),
         }
-        let who = request.who.clone();
+        let (who, why) = (request.who.clone(), request.why.clone());
         let description = socket.start_drill(&DrillRequest { dry: false, ..request }).await?;
         monitor.started_at = Instant::now();
         let id = description.id.ok_or_else(|| {
             DrillError::Failed("invalid response from the server: missing drill `id`".into())
         })?;
-        let path = format!("/drill?{}", to_query_string(&StopDrillRequest { id: Some(id), who }));
+        let path = format!("/drill?{}", to_query_string(&StopDrillRequest { id: Some(id), who, why }));
         let mut tick = tokio::time::interval(DRILL_POLL_INTERVAL);
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let (mut status, mut interrupted) = (DrillStatus::default(), false);

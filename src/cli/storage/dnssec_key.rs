@@ -6,10 +6,11 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
 
+use serde_json::json;
+
+use crate::cli::support::offline_change::{AttributionArgs, OfflineOutcome, StateDirAccess};
 use crate::cli::support::table::{format_age, format_table, is_color_enabled};
-use crate::cli::{
-    ConfigArgs, block_on, enter_state_dir_as_owner, print_stdout, report_failure, storage::dnssec_key_files,
-};
+use crate::cli::{ConfigArgs, block_on, print_stdout, report_failure, storage::dnssec_key_files};
 use steerdns_config::server::ServerConfig;
 use steerdns_core::authority::plan::Plan;
 use steerdns_core::authority::plan::zones::ServedZone;
@@ -50,6 +51,8 @@ enum KeySubcommand {
     /// The server does this automatically for a signed zone that has no keys.
     Generate {
         #[command(flatten)]
+        attribution: AttributionArgs,
+        #[command(flatten)]
         zone: KeyZoneArgs,
     },
     /// Import keys from BIND, Knot or another nameserver.
@@ -66,6 +69,8 @@ enum KeySubcommand {
         #[arg(long, value_name = "FILE")]
         dnskey: Option<PathBuf>,
         #[command(flatten)]
+        attribution: AttributionArgs,
+        #[command(flatten)]
         config: ConfigArgs,
     },
     /// Start a key rollover.
@@ -77,6 +82,8 @@ enum KeySubcommand {
         /// or remove the ZSK after you change the `keys` setting
         #[arg(long)]
         data: bool,
+        #[command(flatten)]
+        attribution: AttributionArgs,
         #[command(flatten)]
         zone: KeyZoneArgs,
     },
@@ -110,15 +117,24 @@ impl KeyArgs {
             KeySubcommand::Ds { zone: args } => {
                 args.single_zone().and_then(|zone| format_parent_records(&zone))
             }
-            KeySubcommand::Generate { zone: args } => {
-                args.single_zone().and_then(|zone| generate_keys(&zone))
+            KeySubcommand::Generate { attribution, zone: args } => args.single_zone().and_then(|zone| {
+                let params = json!({ "command": "generate", "zone": zone.origin.to_string() });
+                attribution.run_audited(&zone.server, "key", params, |access| generate_keys(&zone, access))
+            }),
+            KeySubcommand::Import { files, dnskey, attribution, config } => {
+                load_config(&config).and_then(|(server, plan)| {
+                    let paths: Vec<_> = files.iter().map(|file| file.display().to_string()).collect();
+                    let params = json!({ "command": "import", "files": paths });
+                    attribution.run_audited(&server, "key", params, |access| {
+                        import_keys(&files, dnskey.as_deref(), &server, &plan, access)
+                    })
+                })
             }
-            KeySubcommand::Import { files, dnskey, config } => {
-                import_keys(&files, dnskey.as_deref(), &config)
-            }
-            KeySubcommand::Roll { data, zone: args } => {
-                args.single_zone().and_then(|zone| start_rollover(&zone, data))
-            }
+            KeySubcommand::Roll { data, attribution, zone: args } => args.single_zone().and_then(|zone| {
+                let params = json!({ "command": "roll", "zone": zone.origin.to_string(), "data": data });
+                attribution
+                    .run_audited(&zone.server, "key", params, |access| start_rollover(&zone, data, access))
+            }),
         };
         match output {
             Ok(output) => print_stdout(output),
@@ -284,8 +300,8 @@ fn format_parent_records(zone: &ManagedZone) -> Result<String, String> {
 }
 
 /// Generates a zone's first DNSSEC keys, and returns the text to print, including the DS record.
-fn generate_keys(zone: &ManagedZone) -> Result<String, String> {
-    let state_dir = enter_state_dir_as_owner(&zone.server)?;
+fn generate_keys(zone: &ManagedZone, access: &mut StateDirAccess<'_>) -> Result<OfflineOutcome, String> {
+    let state_dir = access.enter()?;
     if !read_zone_keys(&state_dir, &zone.origin)?.is_empty() {
         return Err(format!(
             "zone {} already has keys; use `steerdns key roll` to replace a key",
@@ -295,24 +311,34 @@ fn generate_keys(zone: &ManagedZone) -> Result<String, String> {
     let keys = generate_zone_keys(&state_dir, &zone.origin, &zone.policy, unix_now().as_secs())?;
     let ksk = keys.iter().map(|held| held.key.public_key()).find(|key| key.is_ksk());
     let ds = ksk.map(|key| format_ds_record(&zone.origin, key, DsDigest::Sha256)).unwrap_or_default();
-    Ok(format!(
+    let output = format!(
         "generated keys for {}; once all nameservers serve the signed zone, add this DS record to the \
          parent zone:\n{ds}\n",
         zone.origin
-    ))
+    );
+    let tags: Vec<String> = keys.iter().map(|held| held.key.key_tag().to_string()).collect();
+    Ok(OfflineOutcome {
+        summary: format!("generated keys for {} ({})", zone.origin, tags.join(", ")),
+        output,
+    })
 }
 
 /// Imports the private keys in `files`, and returns the text to print. `dnskey` is an optional file with
-/// their DNSKEY records.
-fn import_keys(files: &[PathBuf], dnskey: Option<&Path>, config: &ConfigArgs) -> Result<String, String> {
-    let (server, plan) = load_config(config)?;
-    let mut output = String::new();
+/// their DNSKEY records. `server` and `plan` are the server settings and the compiled configuration.
+fn import_keys(
+    files: &[PathBuf],
+    dnskey: Option<&Path>,
+    server: &ServerConfig,
+    plan: &Plan,
+    access: &mut StateDirAccess<'_>,
+) -> Result<OfflineOutcome, String> {
+    let (mut output, mut imported) = (String::new(), Vec::new());
     // Validate all key files before writing any.
     let keys = match dnskey {
         Some(records) => dnssec_key_files::match_private_keys(files, records, &mut output)?,
         None => dnssec_key_files::read_key_pairs(files)?,
     };
-    let state_dir = enter_state_dir_as_owner(&server)?;
+    let state_dir = access.enter()?;
     for (origin, new) in &keys {
         let key_id = |held: &ZoneKey| (held.key.key_tag(), held.key.public_key().algorithm);
         let has_tag_collision = |held: &&ZoneKey| {
@@ -365,15 +391,20 @@ fn import_keys(files: &[PathBuf], dnskey: Option<&Path>, config: &ConfigArgs) ->
                 format!("cannot save key {} in `{}`: {error}", key.key_tag(), directory.display())
             })?;
             let _ = writeln!(output, "imported key {} for {origin}", key.key_tag());
+            imported.push(format!("key {} for {origin}", key.key_tag()));
         }
     }
-    Ok(output)
+    Ok(OfflineOutcome { summary: format!("imported {}", imported.join(", ")), output })
 }
 
 /// Starts a rollover of the key-signing key, or of the zone-signing key if `roll_zsk` is set. Returns the
 /// text to print.
-fn start_rollover(zone: &ManagedZone, roll_zsk: bool) -> Result<String, String> {
-    let state_dir = enter_state_dir_as_owner(&zone.server)?;
+fn start_rollover(
+    zone: &ManagedZone,
+    roll_zsk: bool,
+    access: &mut StateDirAccess<'_>,
+) -> Result<OfflineOutcome, String> {
+    let state_dir = access.enter()?;
     let (now, mut held) = (unix_now().as_secs(), zone.load_keys_from(&state_dir)?);
     let zone_error = |message: String| format!("{}: {message}", zone.origin);
     let write_error =
@@ -383,11 +414,12 @@ fn start_rollover(zone: &ManagedZone, roll_zsk: bool) -> Result<String, String> 
         for ZoneKey { key, times } in &held {
             write_key(&state_dir, &zone.origin, key, times).map_err(write_error)?;
         }
-        return Ok(format!(
-            "zone {} is now signed with a single key; the old zone-signing key will be removed once its \
-             signatures have expired from caches\n",
-            zone.origin
-        ));
+        let summary = format!("zone {} is now signed with a single key", zone.origin);
+        let output = format!(
+            "{summary}; the old zone-signing key will be removed once its signatures have expired from \
+             caches\n"
+        );
+        return Ok(OfflineOutcome { summary, output });
     }
     let flags = if roll_zsk { ZSK } else { KSK };
     // A zone-signing key must use the algorithm of the key-signing key, or some validators would find no
@@ -401,11 +433,8 @@ fn start_rollover(zone: &ManagedZone, roll_zsk: bool) -> Result<String, String> 
     for ZoneKey { key, times } in &held {
         write_key(&state_dir, &zone.origin, key, times).map_err(write_error)?;
     }
-    let mut output = format!(
-        "started a key rollover for {} (new key {}); run `steerdns key list` to follow its progress\n",
-        zone.origin,
-        new.key_tag()
-    );
+    let summary = format!("started a key rollover for {} (new key {})", zone.origin, new.key_tag());
+    let mut output = format!("{summary}; run `steerdns key list` to follow its progress\n");
     if !roll_zsk {
         let ds = format_ds_record(&zone.origin, new.public_key(), DsDigest::Sha256);
         // With the double-DS method, the new key is published only after the parent has both DS records.
@@ -420,5 +449,5 @@ fn start_rollover(zone: &ManagedZone, roll_zsk: bool) -> Result<String, String> 
         };
         let _ = writeln!(output, "If the parent zone does not support CDS records, {instruction}:\n{ds}");
     }
-    Ok(output)
+    Ok(OfflineOutcome { summary, output })
 }

@@ -5,12 +5,11 @@ use std::process::ExitCode;
 
 use serde_json::json;
 
-use crate::cli::control::change_args::login_name;
 use crate::cli::monitor::status::OutputFormat;
+use crate::cli::support::offline_change::AttributionArgs;
 use crate::cli::{ConfigArgs, print_stdout, report_failure};
 use steerdns_config::text::wording::{format_count, format_value};
 use steerdns_core::observability::alert::message::format_rfc3339;
-use steerdns_io::admin::backend::AuditActor;
 use steerdns_io::clock::unix_now;
 use steerdns_server::backup;
 
@@ -35,18 +34,8 @@ pub(crate) struct RestoreArgs {
     /// contains steerdns.toml; may be repeated
     #[arg(long, visible_alias = "state-dir", value_name = "DIR")]
     into: Vec<PathBuf>,
-    /// User to record in the audit log [default: the logged-in user]
-    #[arg(long, visible_alias = "user", value_name = "USER")]
-    who: Option<String>,
-    /// Reason to record in the audit log
-    #[arg(
-        long,
-        visible_alias = "reason",
-        value_name = "REASON",
-        default_value = "",
-        hide_default_value = true
-    )]
-    why: String,
+    #[command(flatten)]
+    attribution: AttributionArgs,
     /// Output format
     #[arg(long, value_enum, default_value_t = OutputFormat::Text)]
     format: OutputFormat,
@@ -71,17 +60,14 @@ impl RestoreArgs {
         let skipped: Vec<PathBuf> =
             plan.skipped_tls_files(self.replace || self.check).into_iter().map(Into::into).collect();
         if !self.check {
-            let actor = AuditActor {
-                name: self.who.unwrap_or_else(login_name),
-                origin: format!("uid {}", rustix::process::getuid().as_raw()),
-                token_name: None,
-            };
+            let actor = self.attribution.actor();
             let outcome = format!(
                 "restored {} from a backup created at {}",
                 format_count(files, "file"),
                 format_rfc3339(plan.created_at())
             );
-            let request = json!({ "backup": self.from, "why": self.why, "replace": self.replace });
+            let request =
+                json!({ "backup": self.from, "why": self.attribution.reason(), "replace": self.replace });
             plan.execute(self.replace, &actor.audit_entry(unix_now(), "restore", &request, &Ok(outcome)))?;
         }
         if self.format == OutputFormat::Json {

@@ -1,5 +1,6 @@
-//! Code that several commands share: the control socket client and terminal output.
+//! Code that several commands share: the control socket client, auditing and terminal output.
 
 pub(crate) mod control_client;
+pub(crate) mod offline_change;
 pub(crate) mod screen;
 pub(crate) mod table;

@@ -219,6 +219,8 @@ pub struct StopDrillRequest {
     pub id: Option<u64>,
     /// The operator's name.
     pub who: String,
+    /// The operator's reason, for the audit log.
+    pub why: String,
 }
 
 /// The body of `POST /fleet/remove`. Unknown keys and values of the wrong type are ignored.

@@ -2,8 +2,11 @@
 
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
+use rustix::fs::{FlockOperation, flock};
+use rustix::io::retry_on_intr;
 use serde_json::Value;
 
 use super::read_bytes;
@@ -15,6 +18,8 @@ pub const AUDIT_FILE: &str = "audit.jsonl";
 pub(super) const ROTATED_FILE: &str = "audit.1.jsonl";
 /// The size at which the log is rotated: about 15,000 changes.
 const MAX_LOG_BYTES: u64 = 4 << 20;
+/// How often the log is opened again because another process has just rotated it.
+const MAX_LOCK_ATTEMPTS: usize = 10;
 
 /// Appends an entry to the audit log and syncs it to disk.
 pub fn append_audit_entry(directory: &Path, entry: &Value) -> io::Result<()> {
@@ -22,12 +27,12 @@ pub fn append_audit_entry(directory: &Path, entry: &Value) -> io::Result<()> {
     let mut line = entry.to_string();
     line.push('\n');
     private_dir::create_private_dir(directory)?;
-    let mut file = open_for_append(&path)?;
+    let mut file = open_and_lock(&path)?;
     let mut size = file.metadata()?.len();
     if size > 0 && size + line.len() as u64 > MAX_LOG_BYTES {
         fs::rename(&path, directory.join(ROTATED_FILE))?;
-        file = open_for_append(&path)?;
-        size = 0;
+        file = open_and_lock(&path)?;
+        size = file.metadata()?.len();
     }
     if size > 0 && read_last_byte(&mut file)? != b'\n' {
         // A power failure left an incomplete line.
@@ -48,6 +53,22 @@ pub fn read_audit_entries(directory: &Path, count: usize) -> io::Result<Vec<Valu
     }
     entries.reverse();
     Ok(entries)
+}
+
+/// Opens the audit log at `path` for appending, and locks it until the file is closed. Commands such as
+/// `steerdns key roll` append to the log while the server is running.
+fn open_and_lock(path: &Path) -> io::Result<File> {
+    for _ in 0..MAX_LOCK_ATTEMPTS {
+        let file = open_for_append(path)?;
+        // If the file system has no locks, an unlocked write is better than a lost entry.
+        let _ = retry_on_intr(|| flock(&file, FlockOperation::LockExclusive));
+        // The previous holder of the lock may have rotated the file.
+        let inode = file.metadata()?.ino();
+        if fs::metadata(path).is_ok_and(|current| current.ino() == inode) {
+            return Ok(file);
+        }
+    }
+    Err(io::Error::other("the file was replaced repeatedly while it was being opened"))
 }
 
 /// Opens or creates a log file for appending. A new file is readable only by the server's user.
@@ -95,6 +116,18 @@ mod tests {
         assert_eq!(numbers(10), [0, 1, 3]);
         assert_eq!(numbers(1), [3]);
         assert!(numbers(0).is_empty());
+    }
+
+    #[test]
+    fn concurrent_writers_lose_no_entry_across_a_rotation() {
+        let directory = tempfile::tempdir().unwrap();
+        let entry = json!({ "outcome": "x".repeat(MAX_LOG_BYTES as usize / 10) });
+        std::thread::scope(|scope| {
+            for _ in 0..16 {
+                scope.spawn(|| append_audit_entry(directory.path(), &entry).unwrap());
+            }
+        });
+        assert_eq!(read_audit_entries(directory.path(), 100).unwrap().len(), 16);
     }
 
     #[test]

@@ -22,16 +22,10 @@ impl UpdateService {
         request: &ChallengeRequest,
         audit: AuditContext,
     ) -> Result<String, AdminError> {
-        let found = find_challenge(&self.context.snapshot_cell.load(), &request.name);
-        let (name, lifetime) = found.ok_or_else(|| {
-            AdminError::not_found("the name is not listed in any zone's `[challenge]` table")
-        })?;
-        let rdata = encode_txt_rdata(&request.text).filter(|_| !request.text.is_empty());
-        let step = match (request.publish, rdata) {
-            (true, Some(rdata)) => TokenChange::Add(rdata, None),
-            (false, Some(rdata)) => TokenChange::Remove(rdata),
-            (false, None) if request.text.is_empty() => TokenChange::Clear,
-            (_, None) => return Err(AdminError::invalid("an ACME challenge must be 1 to 255 bytes long")),
+        let change = parse_change(&self.context.snapshot_cell.load(), request);
+        let (name, lifetime, step) = match change {
+            Ok(change) => change,
+            Err(error) => return self.context.audit_log.record_change("challenge", audit, Err(error)).await,
         };
         let steps = [(name.clone(), step)];
         let derive_edits = move |snapshot: &Snapshot, authorship: &Arc<ChangeAuthor>| {
@@ -53,6 +47,24 @@ impl UpdateService {
             false => format!("removed the ACME challenge at {name}"),
         })
     }
+}
+
+/// Validates a request to publish or remove an ACME challenge. Returns the owner name of the TXT records, how
+/// long a token stays published, and the change to make.
+fn parse_change(
+    snapshot: &Snapshot,
+    request: &ChallengeRequest,
+) -> Result<(Name, Duration, TokenChange), AdminError> {
+    let (name, lifetime) = find_challenge(snapshot, &request.name)
+        .ok_or_else(|| AdminError::not_found("the name is not listed in any zone's `[challenge]` table"))?;
+    let rdata = encode_txt_rdata(&request.text).filter(|_| !request.text.is_empty());
+    let change = match (request.publish, rdata) {
+        (true, Some(rdata)) => TokenChange::Add(rdata, None),
+        (false, Some(rdata)) => TokenChange::Remove(rdata),
+        (false, None) if request.text.is_empty() => TokenChange::Clear,
+        (_, None) => return Err(AdminError::invalid("an ACME challenge must be 1 to 255 bytes long")),
+    };
+    Ok((name, lifetime, change))
 }
 
 /// Finds the configured ACME DNS-01 challenge for the certificate name `text`, which may have a `*.` or

@@ -136,9 +136,6 @@ impl UpdateService {
         query: &RecordQuery,
         audit: AuditContext,
     ) -> Result<String, AdminError> {
-        let filter = RecordFilter::parse(query)?;
-        super::initial_sync::wait_for_sync(&self.context).await;
-        let name = filter.name.clone().ok_or_else(|| AdminError::invalid("missing record name"))?;
         let journal = Arc::clone(&self.context.committer.journal);
         let find_writes = move |filter: &RecordFilter| -> Vec<Arc<RrsetWrite>> {
             lock_ignore_poison(&journal)
@@ -147,32 +144,42 @@ impl UpdateService {
                 .cloned()
                 .collect()
         };
-        let found = find_writes(&filter);
-        let mut writers: Vec<&str> = found.iter().map(|write| writer_name(&write.key.writer)).collect();
-        writers.sort_unstable();
-        writers.dedup();
-        let writer = match writers[..] {
-            [] => {
-                return Err(AdminError::not_found(format!(
-                    "no matching dynamic records at {name}; run `steerdns records` to list all records"
-                )));
-            }
-            [only] if !filter.includes_subdomains || filter.writer.is_some() => only,
-            _ => {
-                return Err(AdminError::invalid(format!(
-                    "the owner of the records to delete must be specified; set `--by` to {}",
-                    format_list(&writers, "or")
-                )));
-            }
+        let selection = async {
+            let filter = RecordFilter::parse(query)?;
+            super::initial_sync::wait_for_sync(&self.context).await;
+            let name = filter.name.clone().ok_or_else(|| AdminError::invalid("missing record name"))?;
+            let found = find_writes(&filter);
+            let mut writers: Vec<&str> = found.iter().map(|write| writer_name(&write.key.writer)).collect();
+            writers.sort_unstable();
+            writers.dedup();
+            let writer = match writers[..] {
+                [] => {
+                    return Err(AdminError::not_found(format!(
+                        "no matching dynamic records at {name}; run `steerdns records` to list all records"
+                    )));
+                }
+                [only] if !filter.includes_subdomains || filter.writer.is_some() => only,
+                _ => {
+                    return Err(AdminError::invalid(format!(
+                        "the owner of the records to delete must be specified; set `--by` to {}",
+                        format_list(&writers, "or")
+                    )));
+                }
+            };
+            let count_matches = |write: &Arc<RrsetWrite>| {
+                write.rdatas.iter().filter(|rdata| filter.matches_rdata(write.key.rtype, rdata)).count()
+            };
+            let message = format!(
+                "deleted {} added by `{writer}`",
+                format_count(found.iter().map(count_matches).sum(), "record")
+            );
+            Ok::<_, AdminError>((RecordFilter { writer: Some(writer.to_owned()), ..filter }, message))
         };
-        let count_matches = |write: &Arc<RrsetWrite>| {
-            write.rdatas.iter().filter(|rdata| filter.matches_rdata(write.key.rtype, rdata)).count()
+        let selection = selection.await;
+        let (filter, message) = match selection {
+            Ok(selection) => selection,
+            Err(error) => return self.context.audit_log.record_change("records", audit, Err(error)).await,
         };
-        let message = format!(
-            "deleted {} added by `{writer}`",
-            format_count(found.iter().map(count_matches).sum(), "record")
-        );
-        let filter = RecordFilter { writer: Some(writer.to_owned()), ..filter };
         let derive_edits = move |snapshot: &Snapshot, authorship: &Arc<ChangeAuthor>| {
             let to_deletion = |write: Arc<RrsetWrite>| {
                 // An update in the same batch may have added to the RRset.

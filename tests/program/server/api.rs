@@ -18,11 +18,11 @@ use crate::support::fixture::{
 use crate::support::schema::schema_violations;
 use crate::support::server_process::{ServerProcess, TEST_TIMEOUT, run_steerdns, wait_until};
 
-const OPERATOR_TOKEN: &str = "0123456789abcdef-ana";
+pub(super) const OPERATOR_TOKEN: &str = "0123456789abcdef-ana";
 const NODE_TOKEN: &str = "0123456789abcdef-node";
 
 /// Returns a fixture whose admin listener has an `operate` token and a `push` token.
-fn fixture_with_tokens() -> ServerFixture {
+pub(super) fn fixture_with_tokens() -> ServerFixture {
     let fixture = ServerFixture::new();
     fixture.write_file("ana.token", OPERATOR_TOKEN);
     fixture.write_file("node.token", NODE_TOKEN);
@@ -34,7 +34,7 @@ fn fixture_with_tokens() -> ServerFixture {
 }
 
 /// Sends a request to the admin listener and returns the status code and body of the response.
-fn admin_request(
+pub(super) fn admin_request(
     server: &ServerProcess,
     method: &str,
     path: &str,
@@ -379,6 +379,9 @@ fn rejected_requests_are_audited_on_every_route() {
         ("POST", "/drill", "{}", "invalid drill request"),
         ("DELETE", "/drill?id=7", "", "no such drill"),
         ("DELETE", "/drill", "", "missing required field `id`"),
+        ("POST", "/challenges", "{}", "invalid ACME challenge request"),
+        ("POST", "/challenges", r#"{"name": "other.example.com", "text": "x"}"#, "not listed"),
+        ("DELETE", "/records?name=none.live.example.com", "", "no matching dynamic records"),
     ];
     for (method, path, body, _) in rejected {
         assert_eq!(

@@ -106,7 +106,9 @@ fn no_key_is_generated_while_the_parent_has_a_ds_record_for_another_key() {
     let mut files = fs::read_dir(old_fixture.path("state/keys")).unwrap().map(|file| file.unwrap().path());
     let private =
         files.find(|file| file.extension().is_some_and(|extension| extension == "private")).unwrap();
-    server.cli_stdout(&["key", "import", private.to_str().unwrap()]);
+    server.cli_stdout(&["key", "import", private.to_str().unwrap(), "--why", "migration"]);
+    let audit = server.cli_stdout(&["audit"]);
+    assert!(audit.contains("why=migration") && audit.contains("imported key "), "{audit}");
     wait_until("the zone is signed with the imported key", || keys() == 2);
     assert!(server.cli_stdout(&["key", "ds"]).contains(ds.split_once(" DS ").unwrap().1));
 }

@@ -123,7 +123,7 @@ fn parse_clear_override(params: &mut Value) -> Result<ChangeRequest, MalformedRe
 
 /// Parses the parameters of `/challenges` into a request to publish or remove an ACME challenge.
 fn parse_challenge(params: &mut Value) -> Result<ChangeRequest, MalformedRequest> {
-    deserialize(params, "ACME challenge", None).map(ChangeRequest::Challenge)
+    deserialize(params, "ACME challenge", Some("challenge")).map(ChangeRequest::Challenge)
 }
 
 /// Parses the query of `DELETE /challenges` into a request to remove an ACME challenge. Sets `stands`
@@ -151,7 +151,7 @@ fn parse_announce(params: &mut Value) -> Result<ChangeRequest, MalformedRequest>
 
 /// Parses the query of `DELETE /records` into a request to delete the matching dynamic records.
 fn parse_delete_records(params: &mut Value) -> Result<ChangeRequest, MalformedRequest> {
-    deserialize(params, "record deletion", None).map(ChangeRequest::DeleteRecords)
+    deserialize(params, "record deletion", Some("records")).map(ChangeRequest::DeleteRecords)
 }
 
 /// Parses the body of `POST /fleet/remove` into a request to remove a nameserver from the fleet.
