@@ -143,6 +143,8 @@ pub enum AlertKind {
     WildcardMasked,
     /// Nodes that a service can return to the same client list different HLS segments.
     SegmentsDiffer,
+    /// Notifications to a receiver keep failing, or one was rejected and dropped.
+    ReceiverFailing,
     /// Not a real problem: an operator is testing a receiver.
     Test,
 }
@@ -201,6 +203,7 @@ impl AlertKind {
         AlertKind::UpdatesRejected,
         AlertKind::WildcardMasked,
         AlertKind::SegmentsDiffer,
+        AlertKind::ReceiverFailing,
     ];
 
     /// Returns the stable name used in messages, metrics and Alertmanager's `alertname`.
@@ -257,6 +260,7 @@ impl AlertKind {
             AlertKind::UpdatesRejected => "UpdatesRejected",
             AlertKind::WildcardMasked => "WildcardMasked",
             AlertKind::SegmentsDiffer => "SegmentsDiffer",
+            AlertKind::ReceiverFailing => "ReceiverFailing",
             AlertKind::Test => "Test",
         }
     }
@@ -308,6 +312,7 @@ impl AlertKind {
             | AlertKind::ClientsUnlocated
             | AlertKind::UpdatesRejected
             | AlertKind::WildcardMasked
+            | AlertKind::ReceiverFailing
             | AlertKind::SecondaryBehind => AlertSeverity::Warning,
             AlertKind::OverrideExpiring
             | AlertKind::OverrideExpired
@@ -361,6 +366,7 @@ impl AlertKind {
                 | AlertKind::ClientsUnlocated
                 | AlertKind::UpdatesRejected
                 | AlertKind::SegmentsDiffer
+                | AlertKind::ReceiverFailing
                 | AlertKind::Test
         )
     }
@@ -408,6 +414,8 @@ pub enum AlertLabel {
     Key,
     /// A name in a dynamic zone.
     Name,
+    /// The name of an alert receiver, followed by the recipient for email.
+    Receiver,
 }
 
 impl AlertLabel {
@@ -430,6 +438,7 @@ impl AlertLabel {
             AlertLabel::Secondary => "secondary",
             AlertLabel::Key => "key",
             AlertLabel::Name => "name",
+            AlertLabel::Receiver => "receiver",
         }
     }
 }
