@@ -130,12 +130,7 @@ fn untrusted_text_is_html_escaped() {
     });
     let alert = json!({ "alert": payload, "summary": payload, "since": payload, "more": [payload], "labels": { "cluster": payload } });
     let view = |explanation| DashboardData {
-        params: DashboardParams {
-            name: payload.into(),
-            client: payload.into(),
-            rtype: payload.into(),
-            map: payload.into(),
-        },
+        params: DashboardParams::parse(&format!("name={payload}&client={payload}&map={payload}&q={payload}")),
         status: parse_status(json!({
             "server": payload, "viewers": payload, "headline": payload, "wrong": [alert, alert], "services": [{ "service": payload }],
             "clusters": [{ "cluster": payload, "region": payload, "targets": [target] }],

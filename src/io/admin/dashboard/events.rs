@@ -1,13 +1,11 @@
-//! Renders the dashboard sections for events, overrides and the latest drill.
+//! Renders the dashboard section for events.
 
 use maud::{Markup, html};
 use serde_json::Value;
 
-use super::format::{date_part, format_duration, json_str, render_command, time_part};
-use super::render_heading;
-use crate::admin::responses::{DrillState, DrillStatus};
-use steerdns_core::observability::alert::message::humanize_rfc3339;
-use steerdns_core::observability::status::OverrideStatus;
+use super::format::{date_part, json_str, render_message, time_part};
+use super::{DashboardData, render_heading};
+use steerdns_core::observability::status::ClusterStatus;
 
 /// How many recent events the dashboard reads.
 pub const MAX_DASHBOARD_EVENTS: usize = 2000;
@@ -121,7 +119,8 @@ fn kind_label(kind: &str) -> &str {
 
 /// Renders the dashboard's list of recent server events. Omits minor health changes, such as a node that was
 /// only briefly suspected of being down.
-pub(super) fn render_events(events: &[Value]) -> Markup {
+pub(super) fn render_events(data: &DashboardData, _cluster: Option<&ClusterStatus>) -> Markup {
+    let events = &data.events;
     let groups = group_events(events);
     html! {
         (render_heading("Recent events", "/events?format=json"))
@@ -132,65 +131,9 @@ pub(super) fn render_events(events: &[Value]) -> Markup {
                 li {
                     time datetime=(timestamp) title=(date_part(timestamp)) { (time_part(timestamp)) }
                     span.kind { (kind_label(json_str(&group[0]["kind"]))) }
-                    span { (describe_group(&group)) }
+                    span { (render_message(&describe_group(&group))) }
                 }
             }
-        }
-    }
-}
-
-/// Renders the dashboard's table of the overrides (drain, down or up) that operators set on nodes at run
-/// time.
-pub(super) fn render_overrides(overrides: &[OverrideStatus]) -> Markup {
-    html! {
-        (render_heading("Overrides", "/overrides"))
-        @if overrides.is_empty() {
-            p.quiet { "No overrides. To remove a node from rotation, run " (render_command("steerdns drain sin/sin-1 --for 30m --reason 'new kernel'")) }
-        } @else {
-            div.wide { table {
-                thead { tr { th scope="col" { "Target" } th scope="col" { "Action" } th scope="col" { "Reason" } th scope="col" { "Expires" } th scope="col" { "Progress" } } }
-                tbody {
-                    @for entry in overrides {
-                        tr {
-                            th scope="row" { (entry.target) }
-                            td { (entry.verdict)
-                                @if let Some(start_time) = entry.begins.as_ref().filter(|_| entry.begins_in_s.is_some()) { " " span.small { "starts " (humanize_rfc3339(start_time)) } } }
-                            td { (entry.why) " " span.small { "by " (entry.who) ", " (format_duration(entry.age_s)) " ago" }
-                                @if !entry.is_persisted { " " span.small { "Not saved to disk yet; a restart would lose this override." } } }
-                            td { @if let Some(remaining_secs) = entry.ends_in_s { "in " (format_duration(remaining_secs)) } @else { "never" } }
-                            td { @if let Some(progress) = &entry.progress { (progress.describe(format_duration)) } }
-                        }
-                    }
-                }
-            } }
-        }
-    }
-}
-
-/// Renders the dashboard section for the running or most recent drill (a failover test that makes chosen
-/// nodes fail), with how long each address took to be removed from DNS answers and to return.
-pub(super) fn render_drill(drill: Option<&DrillStatus>) -> Markup {
-    let format_seconds =
-        |seconds: Option<f64>| seconds.map_or("pending".into(), |seconds| format!("{seconds:.1} s"));
-    html! {
-        (render_heading("Drill", if drill.is_some() { "/drill" } else { "" }))
-        @if let Some(drill) = drill {
-            p {
-                @if drill.state == DrillState::Running { b { "Running" } " for " (format_duration(drill.elapsed_secs as u64)) }
-                @else { b { "Ended" } " after " (format_duration(drill.ended_secs.unwrap_or(0.0) as u64)) ": " (drill.end_reason.as_deref().unwrap_or_default()) }
-            }
-            div.wide { table {
-                thead { tr { th scope="col" { "Address" } th scope="col" { "Time to removal" } th scope="col" { "Time to recovery" } } }
-                tbody {
-                    @for address in &drill.addresses {
-                        // All times are relative to the start of the drill.
-                        @let recovery_secs = address.restored_secs.zip(drill.ended_secs).map(|(recovery_secs, ended)| recovery_secs - ended);
-                        tr { th scope="row" { code { (address.address) } } td { (format_seconds(address.removed_secs)) } td { (format_seconds(recovery_secs)) } }
-                    }
-                }
-            } }
-        } @else {
-            p.quiet { "No drills since the server started. To simulate a cluster failure, run " (render_command("steerdns drill --worst cluster")) }
         }
     }
 }

@@ -13,12 +13,12 @@ pub(super) fn render_form(params: &DashboardParams, services: &[&str]) -> Markup
     html! {
         (render_heading("Query lookup", ""))
         form method="get" action="/#explain" {
-            label { "Name" input name="name" list="services" value=[non_empty(&params.name)] placeholder=(strip_trailing_dot(example)) required autocomplete="off" spellcheck="false"; }
+            label { "Name" input name="name" list="services" value=[non_empty(params.get("name"))] placeholder=(strip_trailing_dot(example)) required autocomplete="off" spellcheck="false"; }
             datalist #services { @for service in services { option value=(strip_trailing_dot(service)) {} } }
-            label { "Client address" input name="client" value=[non_empty(&params.client)] placeholder="175.139.142.1" autocomplete="off" spellcheck="false" inputmode="url"; }
-            label { "Type" select name="type" { @for rtype in ["A", "AAAA"] { option selected[params.rtype == rtype] { (rtype) } } } }
-            @if !params.map.is_empty() { input type="hidden" name="map" value=(params.map); }
+            label { "Client address" input name="client" value=[non_empty(params.get("client"))] placeholder="175.139.142.1" autocomplete="off" spellcheck="false" inputmode="url"; }
+            label { "Type" select name="type" { @for rtype in ["A", "AAAA"] { option selected[params.get("type") == rtype] { (rtype) } } } }
             button { "Explain" }
+            (params.render_hidden_fields(&["name", "client", "type"]))
         }
     }
 }
@@ -41,7 +41,7 @@ pub(super) fn render_explanation(
             (render_answer(explanation))
             (render_details(explanation))
             (render_ranked_list(explanation))
-            @let client = if params.client.is_empty() { String::new() } else { format!(" --client {}", params.client) };
+            @let client = non_empty(params.get("client")).map(|client| format!(" --client {client}")).unwrap_or_default();
             p.small { a.twin href={ "/explain?" (params.explain_query()) } { "JSON" } " Equivalent command: " (render_command(&format!("steerdns explain {} {}{client}", strip_trailing_dot(json_str(&explanation["service"])), json_str(&explanation["family"])))) }
         },
     }

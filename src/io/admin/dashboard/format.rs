@@ -18,6 +18,19 @@ pub(super) fn render_command(line: &str) -> Markup {
     html! { code { @for (index, arg) in line.split(' ').enumerate() { @if index > 0 { " " } span.word { (arg) } } } }
 }
 
+/// Renders a message that was written for a terminal, showing text between backticks as code. A backtick
+/// without a partner is left as it is.
+pub(super) fn render_message(message: &str) -> Markup {
+    let parts: Vec<&str> = message.split('`').collect();
+    html! {
+        @for (index, part) in parts.iter().enumerate() {
+            @if index.is_multiple_of(2) { (part) }
+            @else if index + 1 < parts.len() { code { (part) } }
+            @else { "`" (part) }
+        }
+    }
+}
+
 /// Formats a duration: `42 s`, `4 min`, `3 h 12 min`, `12 days`.
 pub(super) fn format_duration(seconds: u64) -> String {
     match seconds {
@@ -74,6 +87,13 @@ pub(super) fn strip_trailing_dot(owner: &str) -> &str {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn text_between_backticks_becomes_code() {
+        let render = |message: &str| render_message(message).into_string();
+        assert_eq!(render("run `a <b>` or `c`"), "run <code>a &lt;b&gt;</code> or <code>c</code>");
+        assert_eq!(render("`a` and ` alone"), "<code>a</code> and ` alone");
+    }
 
     #[test]
     fn formats_durations_counts_and_percentages() {

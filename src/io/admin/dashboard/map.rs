@@ -36,7 +36,7 @@ pub(super) fn render_map_section(data: &DashboardData, services: &[&str]) -> Mar
     let map = match &data.map {
         Ok(map) => map,
         Err(message) => {
-            return html! { (render_heading(title, "/map")) (render_service_selector(services, &data.params.map)) p.refused { (message) } };
+            return html! { (render_heading(title, "/map")) (render_service_selector(services, data.params.get("map"))) p.refused { (message) } };
         }
     };
     let json_url = format!("/map?name={}&type={}", strip_trailing_dot(&map.service), map.family);

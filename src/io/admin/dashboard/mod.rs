@@ -15,12 +15,17 @@
 //! Each section shows the JSON of a route and links to it. Untrusted text (a node's failure message, a name
 //! that a user typed) is escaped by maud, and [`CSP`] stops the browser from running any script but ours.
 
+mod actions;
 mod clusters;
+mod drill;
 mod events;
 mod explain;
 mod fleet;
 mod format;
+mod graphs;
 mod map;
+mod overrides;
+mod params;
 mod players;
 mod problems;
 mod report;
@@ -29,21 +34,23 @@ use maud::{DOCTYPE, Markup, html};
 use serde_json::Value;
 
 pub use self::events::{MAX_DASHBOARD_EVENTS, is_minor_verdict_change, strip_digits};
+pub use self::params::DashboardParams;
 pub use self::players::format_throughput;
 pub use self::report::render_report_html;
 
 use self::format::{format_count, format_duration, time_part};
-use crate::admin::requests::MapRequest;
 use crate::admin::responses::DrillStatus;
 use steerdns_core::authority::impact::coverage_map::CoverageMap;
 use steerdns_core::observability::alert::git_sync::short_commit_id;
 use steerdns_core::observability::status::ServerStatus;
 use steerdns_core::topology::geo::embedded::BuiltinTable;
 
-/// The style sheet.
-pub(crate) const STYLESHEET: &str = include_str!("page.css");
-/// The script that refreshes the dashboard.
-pub(crate) const SCRIPT: &str = include_str!("page.js");
+/// The style sheet, joined from its parts so that it takes one request.
+pub(crate) const STYLESHEET: &str =
+    concat!(include_str!("page.css"), include_str!("graphs.css"), include_str!("actions.css"));
+/// The script, joined from its parts. They share one global scope.
+pub(crate) const SCRIPT: &str =
+    concat!(include_str!("page.js"), include_str!("graphs.js"), include_str!("actions.js"));
 /// The dashboard's Content Security Policy (CSP 3): the browser may load its style sheet and script, and send
 /// requests to this listener.
 pub const CSP: &str = "default-src 'none'; style-src 'self'; script-src 'self'; connect-src 'self'; img-src data:; form-action 'self'; \
@@ -66,39 +73,6 @@ pub struct DashboardData {
     pub drill: Option<DrillStatus>,
     /// When the data was collected (RFC 3339).
     pub timestamp: String,
-}
-
-/// The query parameters in the dashboard's URL.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct DashboardParams {
-    /// The name to explain.
-    pub name: String,
-    /// The client's address.
-    pub client: String,
-    /// `A` or `AAAA`.
-    pub rtype: String,
-    /// The service and record type that the map shows, such as `play.live.example.com. A`.
-    pub map: String,
-}
-
-impl DashboardParams {
-    /// Returns the query string that asks `/explain` about the name, record type and client entered on the
-    /// dashboard.
-    pub(crate) fn explain_query(&self) -> String {
-        let mut query = form_urlencoded::Serializer::new(String::new());
-        query
-            .append_pair("name", &self.name)
-            .append_pair("type", &self.rtype)
-            .append_pair("client", &self.client);
-        query.finish()
-    }
-
-    /// Returns the request for the world map of the service and record type selected on the dashboard.
-    pub(crate) fn map_request(&self) -> MapRequest {
-        let parts = self.map.split_once(' ');
-        let (service, rtype) = parts.map(|(service, rtype)| (service.to_owned(), rtype.to_owned())).unzip();
-        MapRequest { service, rtype }
-    }
 }
 
 /// Renders the whole dashboard.
@@ -140,9 +114,9 @@ pub fn render_dashboard(data: &DashboardData) -> Markup {
                             (explain::render_form(&data.params, &services))
                             div data-live="explained" aria-live="polite" { (explain::render_explanation(data.explanation.as_ref(), &data.params)) }
                         }
-                        section #events data-live="events" { (events::render_events(&data.events)) }
-                        section #overrides data-live="overrides" { (events::render_overrides(&status.overrides)) }
-                        section #drill data-live="drill" { (events::render_drill(data.drill.as_ref())) }
+                        section #events data-live="events" { (events::render_events(data, None)) }
+                        section #overrides data-live="overrides" { (overrides::render_overrides(&status.overrides)) }
+                        section #drill data-live="drill" { (drill::render_drill(data.drill.as_ref())) }
                         // Rendered even without reports, because `page.js` only refreshes sections that
                         // already exist.
                         section #players data-live="players" {

@@ -62,17 +62,11 @@ async fn get_dashboard(
             .with_header(header::WWW_AUTHENTICATE, "Basic realm=\"steerdns: enter a token as the password\""),
         _ => error,
     })?;
-    let query = query.unwrap_or_default();
-    let value = |key: &str| query_param(Some(&query), key).unwrap_or_default().trim().to_owned();
-    let params = DashboardParams {
-        name: value("name"),
-        client: value("client"),
-        rtype: value("type"),
-        map: value("map"),
-    };
+    let params = DashboardParams::parse(&query.unwrap_or_default());
     let drill = backend.poll_drill(None).await.ok();
     let data = run_with_permit(&disk_permits, move || {
-        let explanation = (!params.name.is_empty()).then(|| explain_as_json(&backend, &params));
+        let has_lookup = !params.get("name").is_empty() && !params.is_periodic;
+        let explanation = has_lookup.then(|| explain_as_json(&backend, &params));
         let events = backend.events().recent_events(MAX_DASHBOARD_EVENTS);
         Ok(DashboardData {
             map: backend.routing_map(&params.map_request()).map_err(|error| error.message),

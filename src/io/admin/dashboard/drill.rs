@@ -1,0 +1,35 @@
+//! Renders the dashboard section for the latest drill.
+
+use maud::{Markup, html};
+
+use super::format::{format_duration, render_command};
+use super::render_heading;
+use crate::admin::responses::{DrillState, DrillStatus};
+
+/// Renders the dashboard section for the running or most recent drill (a failover test that makes chosen
+/// nodes fail), with how long each address took to be removed from DNS answers and to return.
+pub(super) fn render_drill(drill: Option<&DrillStatus>) -> Markup {
+    let format_seconds =
+        |seconds: Option<f64>| seconds.map_or("pending".into(), |seconds| format!("{seconds:.1} s"));
+    html! {
+        (render_heading("Drill", if drill.is_some() { "/drill" } else { "" }))
+        @if let Some(drill) = drill {
+            p {
+                @if drill.state == DrillState::Running { b { "Running" } " for " (format_duration(drill.elapsed_secs as u64)) }
+                @else { b { "Ended" } " after " (format_duration(drill.ended_secs.unwrap_or(0.0) as u64)) ": " (drill.end_reason.as_deref().unwrap_or_default()) }
+            }
+            div.wide { table {
+                thead { tr { th scope="col" { "Address" } th scope="col" { "Time to removal" } th scope="col" { "Time to recovery" } } }
+                tbody {
+                    @for address in &drill.addresses {
+                        // All times are relative to the start of the drill.
+                        @let recovery_secs = address.restored_secs.zip(drill.ended_secs).map(|(recovery_secs, ended)| recovery_secs - ended);
+                        tr { th scope="row" { code { (address.address) } } td { (format_seconds(address.removed_secs)) } td { (format_seconds(recovery_secs)) } }
+                    }
+                }
+            } }
+        } @else {
+            p.quiet { "No drills since the server started. To simulate a cluster failure, run " (render_command("steerdns drill --worst cluster")) }
+        }
+    }
+}
