@@ -55,6 +55,7 @@ mod lookup_properties;
 mod malformed_queries;
 mod master_files;
 mod no_effect;
+mod override_preview;
 mod partial_failure_sim;
 mod partly_failing;
 mod path_quality;

@@ -24,6 +24,7 @@ mod consul;
 mod cookies;
 #[cfg(target_os = "linux")]
 mod daemons;
+mod dashboard_actions;
 mod dashboard_browser;
 mod differential;
 mod differential_load;

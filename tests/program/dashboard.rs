@@ -146,6 +146,7 @@ fn untrusted_text_is_html_escaped() {
             .unwrap(),
         ),
         timestamp: payload.into(),
+        has_operate_token: true,
     };
     let node = json!({ "node": payload, "address": payload, "verdict": payload, "age_s": 1, "cause": payload, "pinned": payload });
     let explanation = json!({
@@ -179,6 +180,7 @@ fn empty_view() -> DashboardData {
         events: Vec::new(),
         drill: None,
         timestamp,
+        has_operate_token: false,
     }
 }
 

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use steerdns_core::observability::alert::message::format_rfc3339;
 use steerdns_io::clock::unix_now;
 
+use crate::dashboard_actions::{OPERATE_TOKEN, submit_form};
 use crate::support::dns_client::TestQuery;
 use crate::support::fixture::{SERVICES_TOML, SINGAPORE, ServerFixture, fetch_status, resolve_play};
 use crate::support::mock_webhook::MockWebhook;
@@ -89,6 +90,22 @@ impl TestFleet {
             format!("{:?}", self.singapore_answers())
         });
     }
+}
+
+#[test]
+fn drain_from_the_dashboard_replicates_to_all_nameservers() {
+    let token_file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(token_file.path(), OPERATE_TOKEN).unwrap();
+    let token =
+        format!("[admin.token.ana]\nfile = \"{}\"\nrole = \"operate\"\n", token_file.path().display());
+    let fleet = TestFleet::start(2, &token);
+    fleet.wait_for_answers(&["192.0.2.11", "192.0.2.12"]);
+    let form = fleet.servers[0].admin_get("/action?action=drain&target=sin-1");
+    assert!(form.contains("all nameservers in the fleet"), "{form}");
+    let result = submit_form(&fleet.servers[0], "action=drain&target=sin-1&why=disk").body;
+    assert!(result.contains("drain until cleared"), "{result}");
+    fleet.wait_for_answers(&["192.0.2.12"]);
+    assert_eq!(fetch_status(&fleet.servers[1])["overrides"][0]["who"], "ana");
 }
 
 #[test]

@@ -140,6 +140,67 @@ impl OperatorAccess {
     }
 }
 
+/// An extractor for a form that was submitted from one of this listener's own pages. That alone grants nothing:
+/// the form must also contain a token.
+#[derive(Debug)]
+pub(crate) struct SameOriginForm(AdminPeer);
+
+impl FromRequestParts<SharedBackend> for SameOriginForm {
+    type Rejection = ApiError;
+
+    /// Rejects the request unless it addresses the listener by an allowed host name, and the browser states
+    /// that it comes from the same origin.
+    async fn from_request_parts(
+        parts: &mut Parts,
+        backend: &SharedBackend,
+    ) -> Result<SameOriginForm, ApiError> {
+        let peer = AdminPeer::from_request_parts(parts, backend).await?;
+        let names = backend.allowed_hosts();
+        if let AdminPeer::Http(..) = peer {
+            check_host(parts, names)?;
+            // Stricter than for other requests: a form on another site is a navigation, like a link.
+            let is_own_page = match (parts.headers.get("sec-fetch-site"), parts.headers.get(header::ORIGIN)) {
+                (Some(site), _) => site.as_bytes() == b"same-origin",
+                (None, Some(origin)) => is_same_origin(origin, request_authority(parts).as_ref(), names),
+                (None, None) => false,
+            };
+            if !is_own_page {
+                let message =
+                    "this form is accepted only from the dashboard; use `POST /overrides` in scripts";
+                return Err(ApiError::new(StatusCode::FORBIDDEN, message));
+            }
+        }
+        Ok(SameOriginForm(peer))
+    }
+}
+
+impl SameOriginForm {
+    /// Checks that `token`, which the user entered in the form, has the `operate` role. Credentials that a
+    /// browser sends automatically are never considered. The control socket needs no token.
+    pub(crate) fn authorize(self, backend: &SharedBackend, token: &str) -> Result<OperatorAccess, ApiError> {
+        let token_name = match &self.0 {
+            AdminPeer::ControlSocket(_) => None,
+            AdminPeer::Http(..) if token.is_empty() => {
+                return Err(ApiError::new(StatusCode::FORBIDDEN, "a token with role `operate` is required"));
+            }
+            AdminPeer::Http(address, _) => {
+                backend.authenticator().authorize(AdminRole::Operate, Some(token), address.ip())?
+            }
+        };
+        Ok(OperatorAccess { peer: self.0, token_name })
+    }
+}
+
+/// Adds an HTTP Basic challenge to `error` if it is about a missing or invalid token. The challenge makes a
+/// browser prompt for the token and send it with all of the dashboard's requests.
+pub(super) fn add_login_prompt(error: ApiError) -> ApiError {
+    match error.status {
+        StatusCode::UNAUTHORIZED => error
+            .with_header(header::WWW_AUTHENTICATE, "Basic realm=\"steerdns: enter a token as the password\""),
+        _ => error,
+    }
+}
+
 /// Checks that the sender of an admin API request may act in `role`: control socket users always may, and
 /// HTTP clients must pass the Host, cross-site and token checks. Returns the sender, and the name of the
 /// access token if one was required.

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use super::error::AdminError;
 use super::events::EventLog;
 use super::explain_request::ExplainRequest;
+use super::override_preview::{OverrideAction, OverridePreview};
 use super::requests::{ChangeRequest, HistoryRequest, MapRequest, PushedLoad, RecordQuery};
 use super::responses::{ChangeResponse, DrillStatus, ListedRecord, ReplaceStatus};
 use super::token_auth::TokenAuthenticator;
@@ -48,6 +49,10 @@ pub trait AdminBackend: Send + Sync {
 
     /// Returns the overrides that operators set at run time, as in `/status`.
     fn overrides(&self) -> Vec<OverrideStatus>;
+
+    /// Predicts which clients would move if an operator now drained the nodes that `target` selects, or cleared
+    /// their override. Changes nothing, and fails if the change itself would be rejected. May be slow.
+    fn preview_override(&self, action: OverrideAction, target: &str) -> Result<OverridePreview, AdminError>;
 
     /// Returns the health of each node address under each health check, as in `/status`. If the node selector
     /// `target` is given, only the nodes that match it are included.

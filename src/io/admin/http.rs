@@ -79,6 +79,7 @@ mod tests {
     use crate::admin::error::AdminError;
     use crate::admin::events;
     use crate::admin::explain_request::ExplainRequest;
+    use crate::admin::override_preview::{OverrideAction, OverridePreview};
     use crate::admin::requests::{
         ChangeRequest, HistoryRequest, LoadReporter, MapRequest, PushedLoad, RecordQuery,
     };
@@ -150,6 +151,10 @@ mod tests {
 
         fn overrides(&self) -> Vec<OverrideStatus> {
             Vec::new()
+        }
+
+        fn preview_override(&self, _: OverrideAction, _: &str) -> Result<OverridePreview, AdminError> {
+            Err(AdminError::not_found("no nodes"))
         }
 
         fn nodes(&self, target: Option<&str>) -> Result<Vec<TargetStatus>, AdminError> {

@@ -21,6 +21,7 @@ pub mod error;
 pub mod events;
 pub mod explain_request;
 pub mod http;
+pub mod override_preview;
 pub(crate) mod problem;
 pub mod requests;
 pub mod responses;

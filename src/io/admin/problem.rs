@@ -14,7 +14,7 @@ pub(super) const PROBLEM_MEDIA_TYPE: &str = "application/problem+json";
 pub(crate) struct ApiError {
     pub(super) status: StatusCode,
     /// The human-readable error message.
-    detail: String,
+    pub(super) detail: String,
     /// An additional response header.
     header: Option<(header::HeaderName, &'static str)>,
 }

@@ -73,6 +73,11 @@ impl TokenAuthenticator {
         }
     }
 
+    /// Returns whether the active configuration has a token that may make changes.
+    pub(crate) fn has_operate_token(&self) -> bool {
+        (self.access)().has_token_for(AdminRole::Operate)
+    }
+
     /// Checks that `token` grants `required_role`. Returns the token's name, or `None` if the role requires
     /// no token.
     pub(crate) fn authorize(

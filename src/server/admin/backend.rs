@@ -33,6 +33,7 @@ use steerdns_io::admin::backend::{AdminBackend, AuditContext};
 use steerdns_io::admin::error::AdminError;
 use steerdns_io::admin::events::EventLog;
 use steerdns_io::admin::explain_request::ExplainRequest;
+use steerdns_io::admin::override_preview::{OverrideAction, OverridePreview};
 use steerdns_io::admin::requests::{
     ChangeRequest, HistoryRequest, LoadReporter, MapRequest, PushedLoad, RecordQuery,
 };
@@ -158,6 +159,11 @@ impl AdminBackend for ServerBackend {
         let mut overrides = self.context.stats.override_statuses(&snapshot, Instant::now());
         self.handle.add_drain_progress(&snapshot, &mut overrides);
         overrides
+    }
+
+    /// Predicts which clients would move if the nodes in `target` were drained, or their override cleared.
+    fn preview_override(&self, action: OverrideAction, target: &str) -> Result<OverridePreview, AdminError> {
+        self.handle.preview_override(action, target)
     }
 
     /// Returns the health check status of the nodes that match the selector `target`, or of all nodes.

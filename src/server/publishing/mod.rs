@@ -246,6 +246,9 @@ impl PublishingTask {
                 self.publisher.handle_event(PublisherEvent::Override(change.clone()), now);
                 deferred.override_reply = Some((reply, OverrideEffect::from_fleet_change(change)));
             }
+            PublisherRequest::PreviewOverride(change, reply) => {
+                _ = reply.send(overrides::preview::simulate_change(&self.publisher, change, now))
+            }
             PublisherRequest::NodesListed(cluster, list) => {
                 self.publisher.handle_event(PublisherEvent::NodesListed(cluster, list), now)
             }

@@ -7,6 +7,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::config::removal_guard::RemovalCheck;
 use crate::traffic::overrides::OverrideEffect;
+use crate::traffic::overrides::preview::SimulatedOverride;
 use steerdns_config::diagnostic::Diagnostic;
 use steerdns_config::server::ServerConfig;
 use steerdns_core::authority::plan::Plan;
@@ -55,6 +56,8 @@ pub(crate) enum PublisherRequest {
     /// Set or clear an override replicated from another nameserver in the fleet. Replies like
     /// [`PublisherRequest::Override`].
     FleetOverride(OverrideChange, ReplySender<OverrideEffect>),
+    /// Simulate setting or clearing an override, without applying the change.
+    PreviewOverride(OverrideChange, ReplySender<SimulatedOverride>),
     /// Apply this list of nodes from the inventory of the cluster with this key.
     NodesListed(Arc<str>, NodeList),
     /// Apply these votes from the other nameservers.

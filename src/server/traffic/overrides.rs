@@ -1,6 +1,7 @@
 //! Runtime overrides: validates requests, describes their effect on clients, and persists them.
 #![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
+pub(crate) mod preview;
 mod start_time;
 
 use std::fmt::Write as _;
@@ -326,7 +327,7 @@ const MAX_LISTED_CLUSTERS: usize = 3;
 /// utilization. Empty if no client moves.
 fn describe_traffic_shift(before: &Snapshot, after: &Snapshot) -> String {
     let inventory = &before.plan.inventory;
-    let FailoverEstimate { takeovers: other_clusters, degraded: same_clusters } =
+    let FailoverEstimate { takeovers: other_clusters, degraded: same_clusters, .. } =
         estimate_failover(before, after);
     let format_cluster = |destination: &ClusterEstimate, share: Option<String>| {
         let utilization = destination

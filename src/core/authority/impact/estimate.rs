@@ -1,11 +1,12 @@
-//! Estimates where clients go immediately after nodes leave rotation. Uses only ranked lists, because a
-//! running server does not keep the location table in memory and needs a fast result.
+//! Estimates where clients go immediately after nodes leave or enter rotation. Uses only ranked lists, because
+//! a running server does not keep the location table in memory and needs a fast result.
 
 use std::collections::BTreeMap;
 
 use super::assignment::{ClientAssignment, SlotAssigner};
 use super::client_weights::ClientShare;
 use super::displaced::ClientGroup;
+use super::flow::added_cost_ms;
 use crate::authority::snapshot::{ClusterPools, Snapshot};
 use crate::steering::slots::SLOTS;
 use crate::topology::cluster::{Cluster, ClusterId, IpFamily};
@@ -17,7 +18,37 @@ pub struct FailoverEstimate {
     pub takeovers: Vec<ClusterEstimate>,
     /// Clusters that stay in rotation with fewer nodes.
     pub degraded: Vec<ClusterEstimate>,
+    /// All clients that get other nodes, by their old and new cluster.
+    pub moves: Vec<EstimatedMove>,
 }
+
+/// Clients that have the same old and new cluster. If that is one cluster, they move between its nodes.
+#[derive(Clone, Debug, PartialEq)]
+pub struct EstimatedMove {
+    /// The old cluster, or `None` if the clients had no healthy one.
+    pub from: Option<ClusterId>,
+    /// The new cluster, or `None` if the clients have no healthy one.
+    pub to: Option<ClusterId>,
+    /// The clients' share of all geolocated address space, 0..=1. Services count by their demand.
+    pub share: f64,
+    /// The clients' share of the address space that `from` served, 0..=1.
+    pub source_fraction: f64,
+    /// The mean added cost in ms, or `None` if the lists have no costs or the cluster stays the same.
+    pub added_ms: Option<f64>,
+}
+
+/// The running totals for clients that have the same old and new cluster.
+#[derive(Clone, Copy, Default)]
+struct MoveTotals {
+    demand: f64,
+    /// The part of `demand` whose added cost is known.
+    costed_demand: f64,
+    /// The sum of demand times added cost in ms.
+    weighted_cost: f64,
+}
+
+/// Totals by old and new healthy cluster, including the clients that keep their cluster.
+type TotalsByClusters = BTreeMap<(Option<ClusterId>, Option<ClusterId>), MoveTotals>;
 
 /// A cluster that serves the clients of failing nodes.
 #[derive(Clone, Debug, PartialEq)]
@@ -31,14 +62,17 @@ pub struct ClusterEstimate {
     pub utilization: Option<f64>,
 }
 
-/// Estimates which clusters clients fail over to when the serving state `before` becomes `after`. `after`
-/// must have the same configuration and fewer nodes in rotation.
+/// Estimates which clusters clients move to when the serving state `before` becomes `after`. Both must have
+/// the same configuration.
 pub fn estimate_failover(before: &Snapshot, after: &Snapshot) -> FailoverEstimate {
     let plan = &*before.plan;
     let client_groups =
         [ClientGroup::collect_static(plan), ClientGroup::collect_dynamic(&[before, after])].concat();
     let mut cluster_clients = vec![0.0; plan.inventory.clusters.len()];
     let mut moves: BTreeMap<(ClusterId, ClusterId), f64> = BTreeMap::new();
+    let mut totals = TotalsByClusters::new();
+    // Most clients keep their cluster, so they are counted without a map lookup.
+    let mut staying = vec![MoveTotals::default(); plan.inventory.clusters.len()];
     for client_group in &client_groups {
         let policy_map = &plan.maps[usize::from(client_group.route.map)].policy_map;
         let (old, new) = (
@@ -57,7 +91,19 @@ pub fn estimate_failover(before: &Snapshot, after: &Snapshot) -> FailoverEstimat
                 from[usize::from(slot)] = assignment
             });
             new.for_each_slot((list, list_index), u64::MAX, |slot, to, _| {
-                let ClientAssignment::Healthy(from) = from[usize::from(slot)] else { return };
+                let from = from[usize::from(slot)];
+                match healthy_cluster(from).filter(|_| from == to) {
+                    Some(cluster) => staying[usize::from(cluster.0)].demand += slot_demand,
+                    None => {
+                        let entry = totals.entry((healthy_cluster(from), healthy_cluster(to))).or_default();
+                        entry.demand += slot_demand;
+                        if let Some(ms) = added_cost_ms(list, from, to) {
+                            entry.costed_demand += slot_demand;
+                            entry.weighted_cost += slot_demand * ms;
+                        }
+                    }
+                }
+                let ClientAssignment::Healthy(from) = from else { return };
                 cluster_clients[usize::from(from.0)] += slot_demand;
                 if let Some(to) = to.cluster().filter(|to| *to != from) {
                     *moves.entry((from, to)).or_default() += slot_demand;
@@ -65,6 +111,7 @@ pub fn estimate_failover(before: &Snapshot, after: &Snapshot) -> FailoverEstimat
             });
         }
     }
+    totals.extend(plan.inventory.ids().map(|id| (Some(id), Some(id))).zip(staying));
     let load = |id: ClusterId| {
         before.rank_adjustments.cluster_balances.get(usize::from(id.0)).filter(|load| load.is_load_known)
     };
@@ -99,7 +146,40 @@ pub fn estimate_failover(before: &Snapshot, after: &Snapshot) -> FailoverEstimat
             utilization,
         })
     });
-    FailoverEstimate { degraded: degraded.collect(), takeovers }
+    FailoverEstimate { degraded: degraded.collect(), takeovers, moves: collect_moves(&totals, before, after) }
+}
+
+/// Returns the cluster whose healthy nodes clients get, or `None` if they get no address or only down nodes.
+fn healthy_cluster(assignment: ClientAssignment) -> Option<ClusterId> {
+    assignment.cluster().filter(|_| matches!(assignment, ClientAssignment::Healthy(_)))
+}
+
+/// Converts the demand for each pair of old and new cluster into the shares of clients that move between the
+/// serving states `before` and `after`. Of the clients that keep their cluster, those move that correspond to
+/// the weight of the nodes that it loses or gains.
+fn collect_moves(totals: &TotalsByClusters, before: &Snapshot, after: &Snapshot) -> Vec<EstimatedMove> {
+    let mut demand_by_source: BTreeMap<Option<ClusterId>, f64> = BTreeMap::new();
+    for ((from, _), entry) in totals {
+        *demand_by_source.entry(*from).or_default() += entry.demand;
+    }
+    let all_demand: f64 = demand_by_source.values().sum();
+    let reassigned_fraction = |id: ClusterId| {
+        let cluster = before.plan.inventory.cluster(id);
+        let [old, new] =
+            [before, after].map(|snapshot| weight_in_rotation(cluster, &snapshot.pools[usize::from(id.0)]));
+        if old.min(new) == 0 { 0.0 } else { f64::from(old.abs_diff(new)) / f64::from(old.max(new)) }
+    };
+    let moves = totals.iter().filter_map(|(&(from, to), entry)| {
+        let demand = entry.demand * if from == to { reassigned_fraction(from?) } else { 1.0 };
+        (demand > 0.0).then(|| EstimatedMove {
+            from,
+            to,
+            share: demand / all_demand,
+            source_fraction: demand / demand_by_source[&from],
+            added_ms: (entry.costed_demand > 0.0).then(|| entry.weighted_cost / entry.costed_demand),
+        })
+    });
+    moves.collect()
 }
 
 /// Returns the sum of the configured weights of a cluster's nodes that currently appear in DNS answers,

@@ -15,6 +15,7 @@ mod probe_results;
 mod reloads;
 mod simulate;
 pub mod simulate_balance;
+mod simulate_override;
 mod spare_capacity;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -35,6 +35,14 @@ pub struct OverrideIdentity<'o> {
 }
 
 impl OverrideChange {
+    /// Returns the selector of the nodes whose override this request sets or clears.
+    pub fn target(&self) -> &NodeSelector {
+        match self {
+            OverrideChange::Set(runtime) => &runtime.target,
+            OverrideChange::Clear(target, _) => target,
+        }
+    }
+
     /// Returns whether this request to set or clear an operator override replaces or removes the existing
     /// override with `identity`.
     pub(super) fn removes_override(&self, identity: OverrideIdentity<'_>) -> bool {

@@ -1,0 +1,124 @@
+// Shows the drain and clear forms in a dialog. Without this script, each link opens its form as a page.
+{
+  const REMEMBER_MS = 15 * 60 * 1000, RESPONSE_TIMEOUT_MS = 60000;
+  const dialog = document.createElement("dialog");
+  dialog.id = "action-dialog";
+  dialog.setAttribute("aria-labelledby", "action-title");
+  dialog.setAttribute("aria-describedby", "action-effect");
+  // A remembered token is only in this variable: never in the document, a cookie or the browser's storage.
+  let remembered, forgetTimer;
+  // The link that opened the dialog, and its target. A refresh may replace the link.
+  let opener, openerTarget;
+  // Counts requests, so that a slow preview cannot replace a later one.
+  let latestRequest = 0;
+
+  // Keeps `token` for a limited time, or discards the remembered token if `token` is undefined.
+  const remember = (token) => {
+    remembered = token && { token, until: Date.now() + REMEMBER_MS };
+    clearTimeout(forgetTimer);
+    if (token) forgetTimer = setTimeout(() => remember(undefined), REMEMBER_MS);
+    document.getElementById("forget-token")?.toggleAttribute("hidden", !token);
+    updateTokenFields();
+  };
+
+  // Returns the remembered token, if any. Checks the clock, because timers stop while a computer sleeps.
+  const currentToken = () => (remembered?.until > Date.now() ? remembered.token : undefined);
+
+  // Shows the token field and the "remember" checkbox only while no token is remembered.
+  const updateTokenFields = () => {
+    const field = dialog.querySelector(".token"), isKnown = Boolean(currentToken());
+    if (!field) return;
+    field.hidden = field.control.disabled = dialog.querySelector(".remember").hidden = isKnown;
+  };
+
+  // Requests a page of the form. Returns its status, its content, and whether it is the result of a change.
+  const load = async (path, options) => {
+    // Browsers reject a relative URL if the page's URL contains credentials.
+    const response = await fetch(new URL(path, location.origin), {
+      cache: "no-store", referrerPolicy: "same-origin", signal: AbortSignal.timeout(RESPONSE_TIMEOUT_MS), ...options,
+    });
+    const content = new DOMParser().parseFromString(await response.text(), "text/html").getElementById("action");
+    if (!content) throw new Error(`status ${response.status}`);
+    return { status: response.status, content, isResult: response.redirected };
+  };
+
+  // Shows `content` in the dialog, and focuses the first empty field, or else the first button.
+  const show = (content) => {
+    dialog.replaceChildren(content);
+    // Without a name, the token cannot end up in a URL, whatever else handles the form.
+    dialog.querySelector(".token input")?.removeAttribute("name");
+    updateTokenFields();
+    if (!dialog.isConnected) document.body.append(dialog);
+    if (!dialog.open) dialog.showModal();
+    const empty = [...dialog.querySelectorAll("input:required:enabled")].find((input) => !input.validity.valid);
+    (empty ?? dialog.querySelector("button, .button")).focus();
+  };
+
+  // Shows `message` at the top of `form`, in place of any earlier error.
+  const showError = (form, message) => {
+    form.querySelector("#action-error")?.remove();
+    const error = Object.assign(document.createElement("p"), { id: "action-error", className: "refused", textContent: message });
+    error.setAttribute("role", "alert");
+    form.prepend(error);
+  };
+
+  document.addEventListener("click", async (event) => {
+    if (event.target.closest("#forget-token")) return remember(undefined);
+    const link = event.target.closest("a[data-action]");
+    if (!link || event.ctrlKey || event.metaKey || event.shiftKey || event.altKey) return;
+    event.preventDefault();
+    const request = ++latestRequest, path = link.getAttribute("href");
+    [opener, openerTarget] = [link, link.dataset.action];
+    try {
+      const { content } = await load(path);
+      if (request === latestRequest) show(content);
+    } catch {
+      // The page of its own shows the error, or prompts for a login.
+      if (request === latestRequest) location.assign(path);
+    }
+  });
+
+  dialog.addEventListener("click", (event) => {
+    if (!event.target.closest("[data-close]")) return;
+    event.preventDefault();
+    dialog.close();
+  });
+
+  dialog.addEventListener("submit", async (event) => {
+    event.preventDefault();
+    event.stopPropagation();
+    if (dialog.ariaBusy === "true") return;
+    const form = event.target, typed = form.querySelector(".token input");
+    const token = typed.disabled ? currentToken() : typed.value;
+    if (!token) {
+      remember(undefined);
+      return typed.focus();
+    }
+    const shouldRemember = !typed.disabled && form.querySelector(".remember input").checked;
+    const body = new URLSearchParams(new FormData(form));
+    body.set("token", token);
+    dialog.ariaBusy = "true";
+    try {
+      const { status, content, isResult } = await load(form.getAttribute("action"), { method: "POST", body });
+      if (status === 403 || status === 429) remember(undefined);
+      else if (isResult && shouldRemember) remember(token);
+      // This reopens the dialog if it was closed in the meantime, because the change was not canceled.
+      show(content);
+      if (shouldRemember && !isResult) dialog.querySelector(".remember input")?.click();
+    } catch (error) {
+      show(form.closest("#action"));
+      showError(form, `Error: the request failed (${error.message}). Check the list of overrides, because the change may have been applied.`);
+    }
+    dialog.ariaBusy = "false";
+    dashboard.refresh();
+  });
+
+  dialog.addEventListener("close", () => {
+    if (dialog.open) return;
+    // This discards a typed token.
+    dialog.querySelector("form")?.reset();
+    dialog.replaceChildren();
+    const links = [opener, ...document.querySelectorAll("a[data-action]")];
+    links.find((link) => link.isConnected && link.dataset.action === openerTarget)?.focus();
+  });
+}

@@ -1,30 +1,78 @@
 //! Renders the dashboard's controls for draining nodes and clearing overrides.
+//!
+//! Each control is a link to a page with the predicted effect (`effect`) and a confirmation form (`form`).
+//! `actions.js` shows that page in a dialog.
+
+mod effect;
+pub(crate) mod form;
 
 use maud::{Markup, html};
 
 use super::DashboardData;
+use crate::admin::override_preview::OverrideAction;
+use steerdns_core::observability::alert::display_state::DisplayState;
 use steerdns_core::observability::status::{ClusterStatus, NodeStatus, OverrideStatus};
 
-/// Renders the controls in the page header.
-pub(super) fn render_header_actions(_data: &DashboardData) -> Markup {
-    html! {}
+/// The path of the confirmation form.
+pub(crate) const ACTION_PATH: &str = "/action";
+
+/// Renders the controls in the page header: a label if no token may make changes, or else the button with
+/// which `actions.js` discards a remembered token.
+pub(super) fn render_header_actions(data: &DashboardData) -> Markup {
+    html! {
+        @if data.has_operate_token {
+            button #forget-token .secondary.compact type="button" data-keep hidden { "Forget token" }
+        } @else {
+            span.small title="Draining from the dashboard requires a token with the operate role" { "Read-only" }
+        }
+    }
 }
 
 /// Renders the controls for a cluster, in its row of the cluster list and in its detail view.
-pub(super) fn render_cluster_actions(_data: &DashboardData, _cluster: &ClusterStatus) -> Markup {
-    html! {}
+pub(super) fn render_cluster_actions(data: &DashboardData, cluster: &ClusterStatus) -> Markup {
+    render_target_actions(data, &cluster.cluster, cluster.effective_state(), cluster.held_back_s.is_some())
 }
 
 /// Renders the controls in a node's row of a cluster's detail view.
 pub(super) fn render_node_actions(
-    _data: &DashboardData,
-    _cluster: &ClusterStatus,
-    _node: &NodeStatus,
+    data: &DashboardData,
+    cluster: &ClusterStatus,
+    node: &NodeStatus,
 ) -> Markup {
-    html! {}
+    render_target_actions(data, &format!("{}/{}", cluster.cluster, node.node), node.state, false)
 }
 
 /// Renders the controls in a row of the table of overrides.
-pub(super) fn render_override_actions(_data: &DashboardData, _entry: &OverrideStatus) -> Markup {
-    html! {}
+pub(super) fn render_override_actions(data: &DashboardData, entry: &OverrideStatus) -> Markup {
+    html! { @if data.has_operate_token { (render_link(OverrideAction::Clear, "Clear", &entry.target)) } }
+}
+
+/// Renders the links that apply to the cluster or node `target`, whose health is `state`: one to drain it
+/// unless it is already out of rotation by an override, and one to clear its override or, if it
+/// `awaits_failback` after an outage, to return its clients.
+fn render_target_actions(
+    data: &DashboardData,
+    target: &str,
+    state: DisplayState,
+    awaits_failback: bool,
+) -> Markup {
+    let has_override = data.status.overrides.iter().any(|entry| entry.target == target);
+    let can_drain = !matches!(state, DisplayState::Drained | DisplayState::TakenOut | DisplayState::Unused);
+    html! {
+        @if data.has_operate_token {
+            @if can_drain { (render_link(OverrideAction::Drain, "Drain", target)) }
+            @if has_override { (render_link(OverrideAction::Clear, "Clear", target)) }
+            @else if awaits_failback { (render_link(OverrideAction::Clear, "Fail back", target)) }
+        }
+    }
+}
+
+/// Renders a link, styled as a button with the text `label`, to the form that confirms `action` for the nodes
+/// that `target` selects.
+fn render_link(action: OverrideAction, label: &str, target: &str) -> Markup {
+    let mut query = form_urlencoded::Serializer::new(String::new());
+    let query = query.append_pair("action", action.keyword()).append_pair("target", target).finish();
+    html! {
+        a.button.secondary.compact href={ (ACTION_PATH) "?" (query) } data-action=(target) aria-label={ (label) " " (target) } { (label) }
+    }
 }

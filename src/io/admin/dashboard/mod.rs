@@ -15,7 +15,7 @@
 //! Each section shows the JSON of a route and links to it. Untrusted text (a node's failure message, a name
 //! that a user typed) is escaped by maud, and [`CSP`] stops the browser from running any script but ours.
 
-mod actions;
+pub(super) mod actions;
 mod clusters;
 mod drill;
 mod events;
@@ -73,6 +73,8 @@ pub struct DashboardData {
     pub drill: Option<DrillStatus>,
     /// When the data was collected (RFC 3339).
     pub timestamp: String,
+    /// Whether a token with the `operate` role is configured. Otherwise, the dashboard offers no actions.
+    pub has_operate_token: bool,
 }
 
 /// Renders the whole dashboard.

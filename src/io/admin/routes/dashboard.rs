@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use axum::Router;
 use axum::extract::{RawQuery, State};
-use axum::http::{StatusCode, header};
+use axum::http::header;
 use axum::response::{IntoResponse, Json, Response};
 use axum::routing::get;
 use serde_json::Value;
@@ -12,7 +12,7 @@ use tokio::sync::Semaphore;
 
 use super::query_param;
 use super::read::run_with_permit;
-use crate::admin::authorization::ReadAccess;
+use crate::admin::authorization::{ReadAccess, add_login_prompt};
 use crate::admin::backend::SharedBackend;
 use crate::admin::dashboard::{
     CSP, DashboardData, DashboardParams, MAX_DASHBOARD_EVENTS, SCRIPT, STYLESHEET, render_dashboard,
@@ -56,12 +56,7 @@ async fn get_dashboard(
     RawQuery(query): RawQuery,
     disk_permits: Arc<Semaphore>,
 ) -> Result<Response, ApiError> {
-    // This challenge makes a browser prompt for the token and send it with all of the dashboard's requests.
-    access.map_err(|error| match error.status {
-        StatusCode::UNAUTHORIZED => error
-            .with_header(header::WWW_AUTHENTICATE, "Basic realm=\"steerdns: enter a token as the password\""),
-        _ => error,
-    })?;
+    access.map_err(add_login_prompt)?;
     let params = DashboardParams::parse(&query.unwrap_or_default());
     let drill = backend.poll_drill(None).await.ok();
     let data = run_with_permit(&disk_permits, move || {
@@ -76,6 +71,7 @@ async fn get_dashboard(
             drill,
             timestamp: format_rfc3339(unix_now()),
             params,
+            has_operate_token: backend.authenticator().has_operate_token(),
         })
     });
     let headers = [

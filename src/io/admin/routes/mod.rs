@@ -4,11 +4,13 @@
 //! read       /status /nodes /overrides /explain …    requires ReadAccess
 //! write      POST /reload /overrides /rollback …     requires OperatorAccess
 //! dashboard  / /map                                  requires ReadAccess
+//! actions    /action                                 requires ReadAccess, and to POST an `operate` token in the form
 //! events     /events                                 requires ReadAccess
 //! series     /series                                 requires ReadAccess
 //! load       PUT /load/CLUSTER/NODE                  requires a node's token
 //! ```
 
+mod actions;
 mod dashboard;
 mod events;
 mod load;
@@ -44,6 +46,7 @@ pub(super) fn build_router(backend: SharedBackend) -> Router {
     let disk_permits = Arc::new(Semaphore::new(MAX_CONCURRENT_DISK_READS));
     Router::new()
         .merge(read::routes(&disk_permits))
+        .merge(actions::routes(&disk_permits))
         .merge(dashboard::routes(&disk_permits))
         .merge(events::routes())
         .merge(series::routes())

@@ -58,25 +58,45 @@ fn delete_change(parse: RequestParser) -> MethodRouter<SharedBackend> {
     })
 }
 
-/// Handles an admin API request that changes the server's state, such as a reload or an override: converts
-/// `params` with `parse` and applies the result. Overwrites the `who` parameter with the operator's full
-/// identity for the audit log.
+/// Handles an admin API request that changes the server's state, such as a reload or an override, and responds
+/// with JSON. `parse` converts `params` to the change request.
 async fn handle_change(
     parse: RequestParser,
     operator: OperatorAccess,
     State(backend): State<SharedBackend>,
-    mut params: Map<String, Value>,
+    params: Map<String, Value>,
 ) -> Result<Json<ChangeResponse>, ApiError> {
+    Ok(Json(execute_change(parse, operator, backend, params).await?))
+}
+
+/// Sets or clears an override exactly as `POST /overrides` does with the body `params`, except that clearing
+/// also requires a reason. This is how the dashboard makes changes.
+pub(super) async fn execute_override_with_reason(
+    operator: OperatorAccess,
+    backend: SharedBackend,
+    params: Map<String, Value>,
+) -> Result<ChangeResponse, AdminError> {
+    execute_change(parse_override_with_reason, operator, backend, params).await
+}
+
+/// Converts `params` to an operator's change request with `parse`, applies it, and records it in the audit log.
+/// Overwrites the `who` parameter with the operator's full identity.
+async fn execute_change(
+    parse: RequestParser,
+    operator: OperatorAccess,
+    backend: SharedBackend,
+    mut params: Map<String, Value>,
+) -> Result<ChangeResponse, AdminError> {
     let actor = operator.actor(params.get("who").and_then(Value::as_str));
     params.insert("who".into(), actor.name.clone().into());
     let mut audit = AuditContext { actor, params: params.into() };
     match parse(&mut audit.params) {
-        Ok(request) => Ok(Json(backend.apply_change(request, audit).await?)),
+        Ok(request) => backend.apply_change(request, audit).await,
         Err(MalformedRequest { error, audit_action }) => {
             if let Some(action) = audit_action {
                 backend.audit_malformed_change(action, audit, &error).await;
             }
-            Err(error.into())
+            Err(error)
         }
     }
 }
@@ -111,6 +131,16 @@ fn parse_reload(params: &mut Value) -> Result<ChangeRequest, MalformedRequest> {
 /// an override.
 fn parse_override(params: &mut Value) -> Result<ChangeRequest, MalformedRequest> {
     deserialize(params, "override", Some("override")).map(ChangeRequest::Override)
+}
+
+/// Parses a request to set or clear an override, and rejects it if its reason (`why`) is blank.
+fn parse_override_with_reason(params: &mut Value) -> Result<ChangeRequest, MalformedRequest> {
+    let reason = params["why"].as_str().unwrap_or_default();
+    if reason.chars().all(|c| c.is_whitespace() || c.is_control()) {
+        let error = AdminError::invalid("a reason is required");
+        return Err(MalformedRequest { error, audit_action: Some("override") });
+    }
+    parse_override(params)
 }
 
 /// Parses the query of a DELETE request that clears an override. Rewrites `params` to the equivalent POST

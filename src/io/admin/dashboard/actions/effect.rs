@@ -1,0 +1,130 @@
+//! Renders the predicted effect of a drain or a clear.
+
+use maud::{Markup, html};
+
+use crate::admin::dashboard::format::{format_count, format_percent, render_message};
+use crate::admin::override_preview::{OverridePreview, PreviewedMove};
+use steerdns_core::observability::shares::ClusterShareBasis;
+
+/// The maximum number of moves in the table. The rest are summed up in one line.
+const MAX_LISTED_MOVES: usize = 8;
+
+/// Renders which clients a drain or a clear would move and where to, followed by its warnings and notes.
+pub(super) fn render_effect(preview: &OverridePreview) -> Markup {
+    let (listed, others) = preview.moves.split_at(preview.moves.len().min(MAX_LISTED_MOVES));
+    let basis = preview.share_basis.label();
+    let has_latency = listed.iter().any(|moved| moved.added_ms.is_some());
+    let has_load = listed.iter().any(|moved| moved.utilization.is_some());
+    html! {
+        p #action-effect { (summarize_moves(preview)) }
+        @if !listed.is_empty() {
+            table {
+                thead { tr {
+                    th scope="col" { "From" } th scope="col" { "To" } th scope="col" { "Share of " (basis) }
+                    @if has_latency { th scope="col" { "RTT change" } }
+                    @if has_load { th scope="col" { "Projected load" } }
+                } }
+                tbody {
+                    @for moved in listed {
+                        tr {
+                            td { (moved.from.as_deref().unwrap_or("no healthy cluster")) }
+                            td {
+                                @if moved.from == moved.to { "other nodes of " }
+                                (moved.to.as_deref().unwrap_or("no healthy cluster"))
+                            }
+                            td { (format_percent(moved.share)) }
+                            @if has_latency { td { (moved.added_ms.map_or_else(|| "–".to_owned(), |ms| format!("{ms:+.0} ms"))) } }
+                            @if has_load { td { (render_load(moved.utilization)) } }
+                        }
+                    }
+                }
+            }
+        }
+        p.small {
+            @if !others.is_empty() {
+                "Not listed: " (format_count(others.len() as u64, "smaller move", "smaller moves")) " with "
+                (format_percent(sum_shares(others.iter()))) " of " (basis) ". "
+            }
+            "Predicted from this nameserver's current node health and overrides."
+            @if preview.share_basis == ClusterShareBasis::Queries && !listed.is_empty() {
+                " Each cluster's recent queries are divided among its destinations by address space."
+            }
+        }
+        @for warning in &preview.warnings { p.warning { b { "Warning: " } (render_message(warning)) } }
+        @for note in &preview.notes { p { (render_message(note)) } }
+    }
+}
+
+/// Returns one or two sentences that say how much traffic a drain or a clear would move, such as `46% of
+/// queries will move to another cluster.`
+fn summarize_moves(preview: &OverridePreview) -> String {
+    let describe = |predicate: fn(&PreviewedMove) -> bool, consequence: &str| {
+        let mut matching = preview.moves.iter().filter(|moved| predicate(moved)).peekable();
+        matching.peek()?;
+        let (share, basis) = (format_percent(sum_shares(matching)), preview.share_basis.label());
+        Some(format!("{share} of {basis} will {consequence}."))
+    };
+    let sentences: Vec<String> = [
+        describe(|moved| moved.to.is_none(), "have no healthy cluster"),
+        describe(|moved| moved.to.is_some() && moved.from != moved.to, "move to another cluster"),
+        describe(|moved| moved.from == moved.to, "move to other nodes of the same cluster"),
+    ]
+    .into_iter()
+    .flatten()
+    .collect();
+    if sentences.is_empty() { "No clients will move.".into() } else { sentences.join(" ") }
+}
+
+/// Returns the total share of traffic of `moves`, from 0 to 1.
+fn sum_shares<'m>(moves: impl Iterator<Item = &'m PreviewedMove>) -> f64 {
+    moves.map(|moved| moved.share).sum()
+}
+
+/// Renders a cluster's projected load, given as a fraction of its capacity, and marks an overload. Renders a
+/// dash if the load is unknown.
+fn render_load(utilization: Option<f64>) -> Markup {
+    match utilization {
+        Some(fraction) if fraction > 1.0 => {
+            html! { b.refused { (format_percent(fraction)) " (overloaded)" } }
+        }
+        Some(fraction) => html! { (format_percent(fraction)) },
+        None => html! { "–" },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn many_moves_are_summed_up_and_an_overload_is_marked() {
+        let moved = |number: usize| PreviewedMove {
+            from: Some("sin".into()),
+            to: Some(format!("edge-{number}").into()),
+            share: 0.02,
+            added_ms: Some(12.4),
+            utilization: (number == 0).then_some(2.2),
+        };
+        let preview = OverridePreview {
+            node_count: 2,
+            is_fleet_wide: false,
+            moves: (0..MAX_LISTED_MOVES + 2).map(moved).collect(),
+            share_basis: ClusterShareBasis::Queries,
+            warnings: vec!["sin falls below `min_nodes`".into()],
+            notes: vec!["<script>".into()],
+            removes_last_node: false,
+        };
+        let page = render_effect(&preview).into_string();
+        for expected in [
+            "20% of queries will move to another cluster.",
+            "2 smaller moves with 4.0% of queries",
+            "+12 ms",
+            "220% (overloaded)",
+            "<code>min_nodes</code>",
+            "&lt;script&gt;",
+        ] {
+            assert!(page.contains(expected), "`{expected}` is not in {page}");
+        }
+        assert_eq!(page.matches("edge-").count(), MAX_LISTED_MOVES);
+    }
+}

@@ -1,0 +1,248 @@
+//! The dashboard's form for draining nodes and clearing overrides (`/action`).
+//!
+//! GET shows the predicted effect and the form, and changes nothing. POST applies the change as
+//! `POST /overrides` does. Its only credential is the token that the user enters in the form: there is no
+//! cookie or session that a browser could add to a request from another site.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex};
+
+use axum::Router;
+use axum::extract::{RawQuery, State};
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse, Redirect, Response};
+use axum::routing::get;
+use maud::Markup;
+use serde_json::{Map, Value};
+use tokio::sync::Semaphore;
+
+use super::read::run_with_permit;
+use super::write::execute_override_with_reason;
+use super::{TextBody, query_param, query_param_u64};
+use crate::admin::authorization::{ReadAccess, SameOriginForm, add_login_prompt};
+use crate::admin::backend::SharedBackend;
+use crate::admin::dashboard::CSP;
+use crate::admin::dashboard::actions::ACTION_PATH;
+use crate::admin::dashboard::actions::form::{
+    ActionForm, ActionResult, render_form_page, render_notice_page, render_result_page,
+};
+use crate::admin::error::AdminErrorKind;
+use crate::admin::override_preview::{OverrideAction, OverridePreview};
+use crate::admin::problem::ApiError;
+use crate::admin::responses::ChangeResponse;
+use crate::clock::unix_now;
+use steerdns_core::base::lock::lock_ignore_poison;
+
+/// How many results of recent actions are stored. A browser fetches each one immediately.
+const MAX_STORED_RESULTS: usize = 32;
+
+/// What the handlers of `/action` share.
+struct ActionState {
+    /// Limits how many slow requests, such as predictions, run concurrently.
+    permits: Arc<Semaphore>,
+    /// The results of recent actions with their IDs, oldest first.
+    results: Mutex<VecDeque<(u64, ActionResult)>>,
+}
+
+/// Why a submitted form changed nothing.
+struct FormRejection {
+    error: ApiError,
+    /// Whether the form contained a valid `operate` token, which also permits reading.
+    is_authorized: bool,
+    /// Whether the server's state does not allow the change, as opposed to the form being invalid.
+    is_conflict: bool,
+}
+
+/// Returns the routes of the dashboard's drain and clear form. `permits` limits how many slow requests run
+/// concurrently.
+pub(super) fn routes(permits: &Arc<Semaphore>) -> Router<SharedBackend> {
+    let for_get = Arc::new(ActionState { permits: Arc::clone(permits), results: Mutex::default() });
+    let for_post = Arc::clone(&for_get);
+    let methods = get(move |access, backend, query| get_action(access, backend, query, for_get))
+        .post(move |origin, access, backend, body| post_action(origin, access, backend, body, for_post));
+    Router::new().route(ACTION_PATH, methods)
+}
+
+/// Handles `GET /action`: shows the predicted effect and the form for the `action` and `target` in the query, or
+/// the outcome of the earlier submission whose ID is in `result`.
+async fn get_action(
+    access: Result<ReadAccess, ApiError>,
+    State(backend): State<SharedBackend>,
+    RawQuery(query): RawQuery,
+    state: Arc<ActionState>,
+) -> Result<Response, ApiError> {
+    access.map_err(add_login_prompt)?;
+    if let Some(id) = query_param_u64(query.as_deref(), "result")? {
+        return Ok(match state.find_result(id) {
+            Some(result) => html_response(StatusCode::OK, render_result_page(&result)),
+            None => {
+                let page =
+                    render_notice_page("Result no longer available", "Run `steerdns audit` to see it.");
+                html_response(StatusCode::NOT_FOUND, page)
+            }
+        });
+    }
+    // A link selects only the action and the target. It cannot fill in the reason or the confirmation.
+    let (action, target) = parse_subject(query.as_deref())?;
+    let form = ActionForm::new(action, target);
+    if !backend.authenticator().has_operate_token() {
+        let hint = "To make changes here, add a token with `role = \"operate\"` under `[admin.token]`.";
+        return Ok(html_response(StatusCode::FORBIDDEN, render_notice_page("Read-only dashboard", hint)));
+    }
+    Ok(match state.predict_effect(backend, &form).await {
+        Ok(preview) => html_response(StatusCode::OK, render_form_page(&form, &preview, None)),
+        Err(error) => error_response(&form, &error),
+    })
+}
+
+/// Handles `POST /action`: checks the token in the form, and drains the target or clears its override. On
+/// success, redirects to the result, so that reloading the page neither repeats the change nor resends the
+/// token. Otherwise, shows the form again, without the token.
+async fn post_action(
+    origin: SameOriginForm,
+    access: Result<ReadAccess, ApiError>,
+    State(backend): State<SharedBackend>,
+    TextBody(body): TextBody,
+    state: Arc<ActionState>,
+) -> Result<Response, ApiError> {
+    let field = |key: &str| query_param(Some(&body), key).unwrap_or_default().trim().to_owned();
+    let (action, target) = parse_subject(Some(&body))?;
+    let mut form = ActionForm {
+        reason: field("why"),
+        duration: field("for"),
+        is_confirmed: field("yes") == "true",
+        ..ActionForm::new(action, target)
+    };
+    let rejection = match submit_form(origin, &backend, &mut form, &field("token")).await {
+        Ok(result) => {
+            let location = format!("{ACTION_PATH}?result={}", state.store_result(result));
+            return Ok(Redirect::to(&location).into_response());
+        }
+        Err(rejection) => rejection,
+    };
+    let FormRejection { mut error, is_authorized, is_conflict } = rejection;
+    if error.status == StatusCode::UNAUTHORIZED {
+        // Status 401 would make the browser discard the password with which it reads the dashboard.
+        error.status = StatusCode::FORBIDDEN;
+    }
+    let preview = match is_authorized || access.is_ok() {
+        true => state.predict_effect(backend, &form).await.ok(),
+        false => None,
+    };
+    let Some(preview) = preview else { return Ok(error_response(&form, &error)) };
+    let message = match is_conflict && preview.removes_last_node && !form.is_confirmed {
+        true => "a service would lose its last healthy node; review the effect and confirm again",
+        false => error.detail.as_str(),
+    };
+    Ok(html_response(error.status, render_form_page(&form, &preview, Some(message))))
+}
+
+/// Applies the drain or clear in `form` if `token` has the `operate` role. If the token was also entered as the
+/// reason, removes the reason from `form` and changes nothing, because reasons are logged and displayed.
+async fn submit_form(
+    origin: SameOriginForm,
+    backend: &SharedBackend,
+    form: &mut ActionForm,
+    token: &str,
+) -> Result<ActionResult, FormRejection> {
+    let is_token_in_reason = !token.is_empty() && form.reason.contains(token);
+    if is_token_in_reason {
+        form.reason.clear();
+    }
+    let operator = origin.authorize(backend, token).map_err(|error| FormRejection {
+        error,
+        is_authorized: false,
+        is_conflict: false,
+    })?;
+    if is_token_in_reason {
+        let error = ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "the reason must not contain the token");
+        return Err(FormRejection { error, is_authorized: true, is_conflict: false });
+    }
+    let (outcome, is_saved) =
+        match execute_override_with_reason(operator, Arc::clone(backend), to_api_params(form)).await {
+            Ok(ChangeResponse::Outcome(response)) => (response.outcome, true),
+            Ok(_) => (String::new(), true),
+            // The change is in effect, although it could not be written to disk.
+            Err(error) if error.kind == AdminErrorKind::Storage => (error.message, false),
+            Err(error) => {
+                let is_conflict = error.kind == AdminErrorKind::Conflict;
+                return Err(FormRejection { error: error.into(), is_authorized: true, is_conflict });
+            }
+        };
+    Ok(ActionResult { action: form.action, target: form.target.clone(), outcome, is_saved })
+}
+
+/// Returns the body of the `POST /overrides` request that corresponds to `form`. The audit log records it.
+fn to_api_params(form: &ActionForm) -> Map<String, Value> {
+    let mut params = Map::new();
+    params.insert("target".into(), form.target.as_str().into());
+    params.insert("verdict".into(), form.action.keyword().into());
+    params.insert("why".into(), form.reason.as_str().into());
+    if form.action == OverrideAction::Drain {
+        params.insert("for".into(), form.duration.as_str().into());
+        params.insert("yes".into(), form.is_confirmed.into());
+    }
+    params
+}
+
+/// Reads the action (`drain` or `clear`) and the node selector `target` from a URL query or a form body.
+fn parse_subject(encoded: Option<&str>) -> Result<(OverrideAction, String), ApiError> {
+    let action = query_param(encoded, "action").and_then(|keyword| OverrideAction::parse(&keyword));
+    action.zip(query_param(encoded, "target")).ok_or_else(|| {
+        let message = "invalid request: expected `action=drain` or `action=clear`, and a `target`";
+        ApiError::new(StatusCode::BAD_REQUEST, message)
+    })
+}
+
+/// Builds the page that says why the drain or clear in `form` is not possible.
+fn error_response(form: &ActionForm, error: &ApiError) -> Response {
+    let title = match form.action {
+        OverrideAction::Drain => "Cannot drain the nodes",
+        OverrideAction::Clear => "Cannot clear the override",
+    };
+    html_response(error.status, render_notice_page(title, &error.detail))
+}
+
+/// Builds the response for an HTML `page` that must not be framed or cached.
+fn html_response(status: StatusCode, page: Markup) -> Response {
+    let headers = [
+        (header::CONTENT_TYPE, "text/html; charset=utf-8"),
+        (header::CONTENT_SECURITY_POLICY, CSP),
+        (header::X_FRAME_OPTIONS, "DENY"),
+        // With `no-referrer`, browsers would submit the form with `Origin: null`, which is rejected.
+        (header::REFERRER_POLICY, "same-origin"),
+        (header::CACHE_CONTROL, "no-store"),
+    ];
+    (status, headers, page.into_string()).into_response()
+}
+
+impl ActionState {
+    /// Predicts the effect of the drain or clear in `form` on a background thread.
+    async fn predict_effect(
+        &self,
+        backend: SharedBackend,
+        form: &ActionForm,
+    ) -> Result<OverridePreview, ApiError> {
+        let (action, target) = (form.action, form.target.clone());
+        run_with_permit(&self.permits, move || backend.preview_override(action, &target)).await
+    }
+
+    /// Stores the result of a drain or clear, discarding the oldest one if necessary. Returns its ID, which is
+    /// based on the time so that a link from before a restart does not show another result.
+    fn store_result(&self, result: ActionResult) -> u64 {
+        let mut results = lock_ignore_poison(&self.results);
+        let now_micros = u64::try_from(unix_now().as_micros()).unwrap_or_default();
+        let id = results.back().map_or(now_micros, |(last, _)| now_micros.max(last + 1));
+        if results.len() == MAX_STORED_RESULTS {
+            results.pop_front();
+        }
+        results.push_back((id, result));
+        id
+    }
+
+    /// Returns the stored result of the drain or clear with this ID, unless it has been discarded.
+    fn find_result(&self, id: u64) -> Option<ActionResult> {
+        let results = lock_ignore_poison(&self.results);
+        results.iter().find(|(stored, _)| *stored == id).map(|(_, result)| result.clone())
+    }
+}

@@ -1,0 +1,225 @@
+//! Predicts the effect of a drain or a clear without applying it, for the dashboard's confirmation form.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Instant;
+
+use super::{MAX_LISTED_CLUSTERS, MAX_LISTED_TARGETS, prepare_change, validate_request};
+use crate::alerts::unix_now;
+use crate::publishing::handle::ServerHandle;
+use crate::publishing::requests::{PublisherRequest, shutting_down};
+use steerdns_config::text::{duration, wording};
+use steerdns_core::authority::impact::estimate::{EstimatedMove, estimate_failover};
+use steerdns_core::authority::publisher::Publisher;
+use steerdns_core::authority::snapshot::Snapshot;
+use steerdns_core::health::overrides::{NodeSelector, OverrideChange, RuntimeOverride};
+use steerdns_core::observability::shares::{ClusterShare, ClusterShareBasis, ClusterShares};
+use steerdns_core::topology::cluster::{ClusterId, Inventory};
+use steerdns_io::admin::error::AdminError;
+use steerdns_io::admin::override_preview::{OverrideAction, OverridePreview, PreviewedMove};
+use steerdns_io::admin::requests::OverrideRequest;
+
+/// How far below 1 the fractions of a cluster's clients may add up, because of rounding, and still count as all
+/// of them.
+const ROUNDING_TOLERANCE: f64 = 1e-6;
+
+/// An override change that the publishing task has simulated. Comparing the snapshots is slow with thousands
+/// of services, so the request's thread does that.
+#[derive(Debug)]
+pub(crate) struct SimulatedOverride {
+    /// The change, with its target resolved against the inventory.
+    change: OverrideChange,
+    /// The snapshots before and after the change.
+    snapshots: Box<[Snapshot; 2]>,
+    warnings: Vec<String>,
+    notes: Vec<String>,
+    removes_last_node: bool,
+}
+
+impl ServerHandle {
+    /// Predicts which clients would move if an operator now drained the nodes that `target` selects, or
+    /// cleared their override. Changes nothing. Blocks, and can be slow.
+    ///
+    /// # Errors
+    /// Fails if the change itself would be rejected, for example because the target matches nothing.
+    pub(crate) fn preview_override(
+        &self,
+        action: OverrideAction,
+        target: &str,
+    ) -> Result<OverridePreview, AdminError> {
+        let request = OverrideRequest {
+            target: target.into(),
+            verdict: action.keyword().into(),
+            why: "preview".into(),
+            who: String::new(),
+            length: String::new(),
+            at: String::new(),
+            here: false,
+            yes: false,
+        };
+        let change = validate_request(&request, Instant::now(), unix_now()).map_err(AdminError::invalid)?;
+        let simulated =
+            self.context.requests.try_call_blocking(|reply| PublisherRequest::PreviewOverride(change, reply));
+        let SimulatedOverride { change, snapshots, warnings, mut notes, removes_last_node } =
+            simulated.unwrap_or_else(|| Err(shutting_down()))?;
+        let [before, after] = &*snapshots;
+        let (inventory, shares) = (&before.plan.inventory, self.context.stats.cluster_shares());
+        let (moves, share_basis) = predict_moves(before, after, &shares);
+        if share_basis == ClusterShareBasis::AddressSpace && !moves.is_empty() {
+            notes.extend(describe_query_shares(change.target(), inventory, &shares));
+        }
+        if action == OverrideAction::Clear {
+            notes.extend(describe_remaining_overrides(change.target(), after));
+        }
+        Ok(OverridePreview {
+            node_count: change.target().count_matching_nodes(inventory),
+            is_fleet_wide: self.fleet.get().is_some(),
+            moves,
+            share_basis,
+            warnings,
+            notes,
+            removes_last_node,
+        })
+    }
+}
+
+/// Runs the checks of a request to set or clear an override (such as a drain), and builds the snapshots before
+/// and after it, without applying it.
+///
+/// # Errors
+/// Fails if the target matches nothing, or if there are too many overrides.
+pub(crate) fn simulate_change(
+    publisher: &Publisher,
+    change: OverrideChange,
+    now: Instant,
+) -> Result<SimulatedOverride, AdminError> {
+    let (change, effect) = prepare_change(publisher, change)?;
+    let mut notes = describe_existing_overrides(publisher, &change);
+    if let OverrideChange::Clear(target, _) = &change {
+        let released = publisher.releasable_clusters(target).into_iter().take(MAX_LISTED_CLUSTERS);
+        notes.extend(released.map(|id| {
+            let cluster = publisher.plan().inventory.cluster(id);
+            let ramp = match cluster.slow_start.is_zero() {
+                true => String::new(),
+                false => format!(", gradually over {}", duration::format_duration(cluster.slow_start)),
+            };
+            format!("This allows clients to fail back to {} while it is up{ramp}.", cluster.key)
+        }));
+    }
+    Ok(SimulatedOverride {
+        snapshots: Box::new(publisher.simulate_override(&change, now)),
+        warnings: effect.warnings.lines().filter(|line| !line.is_empty()).map(str::to_owned).collect(),
+        removes_last_node: effect.removes_last_node,
+        notes,
+        change,
+    })
+}
+
+/// Returns a sentence about each of the first few active or scheduled overrides that have the same target as
+/// `change`: who set it, why, and whether the change removes it.
+fn describe_existing_overrides(publisher: &Publisher, change: &OverrideChange) -> Vec<String> {
+    let overrides = publisher.overrides();
+    let (active_verb, scheduled_verb) = match change {
+        OverrideChange::Set(_) => ("supersedes", "keeps"),
+        OverrideChange::Clear(..) => ("removes", "cancels"),
+    };
+    let active = overrides.active_overrides().map(|entry| (active_verb, "active", entry));
+    let scheduled = overrides.scheduled_overrides().map(|entry| (scheduled_verb, "scheduled", entry));
+    let existing = active.chain(scheduled).filter(|(_, _, entry)| entry.target == *change.target());
+    existing
+        .take(MAX_LISTED_TARGETS)
+        .map(|(verb, stage, entry)| {
+            let RuntimeOverride { kind, operator, reason, .. } = &**entry;
+            format!("This {verb} the {stage} `{}` override that {operator} set ({reason}).", kind.keyword())
+        })
+        .collect()
+}
+
+/// Returns a sentence that says how many of the nodes in `target` still have an override in `after`, the state
+/// after the target's own overrides are cleared. Returns `None` if none do.
+fn describe_remaining_overrides(target: &NodeSelector, after: &Snapshot) -> Option<String> {
+    let mut count = 0;
+    for (cluster, pools) in after.plan.inventory.clusters.iter().zip(&after.pools) {
+        let nodes = cluster.nodes.iter().zip(&pools.overrides);
+        count += nodes.filter(|(node, entry)| entry.is_some() && target.matches_node(cluster, node)).count();
+    }
+    (count > 0)
+        .then(|| format!("Another override still applies to {}.", wording::format_count(count, "node")))
+}
+
+/// Returns the clients that move when the serving state `before` becomes `after`, largest share first, and
+/// what their shares are shares of. `shares` has each cluster's current share of traffic.
+fn predict_moves(
+    before: &Snapshot,
+    after: &Snapshot,
+    shares: &ClusterShares,
+) -> (Vec<PreviewedMove>, ClusterShareBasis) {
+    let (inventory, estimate) = (&before.plan.inventory, estimate_failover(before, after));
+    let (fractions, basis) = match convert_to_query_shares(&estimate.moves, inventory, shares) {
+        Some(fractions) => (fractions, ClusterShareBasis::Queries),
+        None => (estimate.moves.iter().map(|moved| moved.share).collect(), ClusterShareBasis::AddressSpace),
+    };
+    let name = |id: ClusterId| Arc::clone(&inventory.cluster(id).key);
+    let to_preview = |(moved, share): (&EstimatedMove, f64)| {
+        let loads = if moved.from == moved.to { &estimate.degraded } else { &estimate.takeovers };
+        let load = loads.iter().find(|load| Some(load.cluster) == moved.to);
+        PreviewedMove {
+            from: moved.from.map(name),
+            to: moved.to.map(name),
+            share,
+            added_ms: moved.added_ms,
+            // A cluster that is out of rotation has no capacity to divide by.
+            utilization: load.and_then(|load| load.utilization).filter(|utilization| utilization.is_finite()),
+        }
+    };
+    let mut moves: Vec<PreviewedMove> = estimate.moves.iter().zip(fractions).map(to_preview).collect();
+    moves.sort_by(|a, b| b.share.total_cmp(&a.share));
+    (moves, basis)
+}
+
+/// Returns the share of recent queries that each of `moves` affects. Queries are counted by cluster, not by
+/// client, so this returns `None` if only some of a cluster's clients leave it. It also does so if there were
+/// too few queries.
+fn convert_to_query_shares(
+    moves: &[EstimatedMove],
+    inventory: &Inventory,
+    shares: &ClusterShares,
+) -> Option<Vec<f64>> {
+    let mut leaving: HashMap<Option<ClusterId>, f64> = HashMap::new();
+    for moved in moves.iter().filter(|moved| moved.from != moved.to) {
+        *leaving.entry(moved.from).or_default() += moved.source_fraction;
+    }
+    if leaving.values().any(|fraction| *fraction < 1.0 - ROUNDING_TOLERANCE) {
+        return None;
+    }
+    let to_query_share = |moved: &EstimatedMove| {
+        let source = shares.current.get(&inventory.cluster(moved.from?).key)?;
+        is_share_of_queries(source).then_some(source.fraction * moved.source_fraction)
+    };
+    moves.iter().map(to_query_share).collect()
+}
+
+/// Returns a sentence with the measured share of queries for each of the first few clusters that `target`
+/// selects. It puts a prediction by address space in perspective, because the two can differ tenfold.
+fn describe_query_shares(
+    target: &NodeSelector,
+    inventory: &Inventory,
+    shares: &ClusterShares,
+) -> Vec<String> {
+    let selected = inventory.clusters.iter().filter(|cluster| target.matches_cluster(cluster));
+    let sentences = selected.map(|cluster| &cluster.key).filter_map(|key| match shares.failovers.get(key) {
+        Some(failover) => is_share_of_queries(&failover.before)
+            .then(|| format!("Cluster {key} received {} before it left rotation.", failover.before)),
+        None => {
+            let share = shares.current.get(key).filter(|share| is_share_of_queries(share))?;
+            Some(format!("Cluster {key} currently receives {share}."))
+        }
+    });
+    sentences.take(MAX_LISTED_CLUSTERS).collect()
+}
+
+/// Returns whether a cluster's share of traffic was measured in queries, as opposed to estimated from address
+/// space.
+fn is_share_of_queries(share: &ClusterShare) -> bool {
+    share.of == ClusterShareBasis::Queries
+}
