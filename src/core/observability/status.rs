@@ -302,6 +302,14 @@ pub struct NameserverStatus {
     pub files: String,
     /// The digest of the nameserver's databases.
     pub geoip: String,
+    /// The digest of the nameserver's health status of all nodes.
+    pub verdicts: String,
+    /// The digest of the nameserver's dynamic records, or an empty string if it is unknown.
+    pub records: String,
+    /// The nameserver's probe region, or an empty string if it has none.
+    pub region: String,
+    /// The version of steerdns that the nameserver runs.
+    pub version: String,
 }
 
 impl ServerStatus {

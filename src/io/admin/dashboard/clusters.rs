@@ -1,207 +1,205 @@
-//! Renders the dashboard section for clusters and their nodes.
+//! Renders the searchable list of clusters. Their nodes are listed in each cluster's detail view.
+
+use std::collections::BTreeSet;
 
 use maud::{Markup, html};
 
-use super::format::{format_count, format_duration, format_percent};
-use super::{render_heading, render_state};
-use steerdns_core::authority::impact::coverage_map::CoverageMap;
-use steerdns_core::health::verdict::PARTIAL_LAYER;
-use steerdns_core::observability::alert::display_state::DisplayState;
-use steerdns_core::observability::status::{
-    ClusterStatus, NodeStatus, ServerStatus, TargetStatus, format_client_count,
+use super::format::{format_count, format_number, render_message};
+use super::health::{ClusterUtilization, HealthBadge, HealthCategory};
+use super::list::{
+    ListPage, OptionalColumn, SearchTerms, matches_state, render_filter_buttons, render_search_field,
+    render_select, render_state_select,
 };
+use super::nodes::NodeRow;
+use super::traffic::{describe_share_basis, render_failover, render_load, render_share};
+use super::{DashboardData, DashboardParams, actions, graphs, map, render_heading};
+use steerdns_core::observability::alert::display_state::DisplayState;
+use steerdns_core::observability::status::{ClusterStatus, ServerStatus};
 
-/// The utilization above which a cluster is highlighted.
-const HIGH_UTILIZATION: f64 = 0.95;
+/// The number of clusters on one page.
+const CLUSTERS_PER_PAGE: usize = 25;
+/// The maximum number of nodes, and of failover destinations, that a cluster's row names.
+const MAX_NAMED: usize = 3;
+/// The values of the `sort` query parameter, with their labels.
+const ORDERS: [(&str, &str); 4] =
+    [("", "problems first"), ("name", "name"), ("share", "share"), ("load", "load")];
 
-/// Returns the name of the dashboard icon for the health state of a node or cluster.
-pub(super) fn state_icon(state: DisplayState) -> &'static str {
-    match state {
-        DisplayState::Up => "up",
-        DisplayState::HeldUp | DisplayState::PartlyDown | DisplayState::PartlyOut => "partly",
-        DisplayState::Suspect => "doubt",
-        DisplayState::Down => "down",
-        DisplayState::Draining | DisplayState::Drained | DisplayState::TakenOut => "drain",
-        DisplayState::Starting | DisplayState::Unknown | DisplayState::Unused => "unknown",
+/// A cluster that passes the filters.
+struct ClusterRow<'s> {
+    cluster: &'s ClusterStatus,
+    badge: HealthBadge,
+    /// The nodes that the search found, if it did not find the cluster by its own name or region.
+    found_nodes: Vec<NodeRow<'s>>,
+}
+
+impl ClusterRow<'_> {
+    /// Returns the share of traffic that the cluster had before it left rotation, or `None` if it is in
+    /// rotation.
+    fn lost_share(&self) -> Option<f64> {
+        self.cluster.failover.as_ref().map(|failover| failover.before.fraction)
     }
 }
 
-/// A cluster's load as a fraction of its capacity. Above 1 the cluster is overloaded.
-#[derive(Clone, Copy)]
-pub(super) enum ClusterUtilization {
-    /// The nodes report their load.
-    Reported(f64),
-    /// No node reports its load. The value is estimated from clients and capacities, and is no cause for
-    /// alarm.
-    Estimated(f64),
-    /// No node is up.
-    NoCapacity,
-}
-
-impl ClusterUtilization {
-    /// Computes the fraction of a cluster's capacity that is in use, whether reported or estimated, for the
-    /// dashboard. Returns `None` if load balancing is disabled.
-    pub(super) fn from_cluster(cluster: &ClusterStatus) -> Option<ClusterUtilization> {
-        let load = cluster.load.as_ref()?;
-        Some(match load.known {
-            _ if load.capacity <= 0.0
-                || matches!(cluster.effective_state(), DisplayState::Down | DisplayState::Starting) =>
-            {
-                ClusterUtilization::NoCapacity
-            }
-            true => ClusterUtilization::Reported(load.assigned / load.capacity),
-            false => ClusterUtilization::Estimated(load.assigned / load.capacity),
-        })
-    }
-
-    /// Formats how much of the cluster's capacity is in use for the dashboard, marking estimates as such.
-    /// Returns a dash if it has no capacity.
-    pub(super) fn to_label(self) -> String {
-        match self {
-            ClusterUtilization::Reported(fraction) => format!("{} used", format_percent(fraction)),
-            ClusterUtilization::Estimated(fraction) => format!("~{:.0}% (estimated)", 100.0 * fraction),
-            ClusterUtilization::NoCapacity => "–".into(),
+/// Returns the clusters that pass the search and filters in the dashboard's URL, in the order that it selects.
+fn select_clusters<'s>(status: &'s ServerStatus, params: &DashboardParams) -> Vec<ClusterRow<'s>> {
+    let (search, wanted_region) = (SearchTerms::parse(params.get("q")), params.get("region"));
+    let mut rows = Vec::new();
+    for cluster in &status.clusters {
+        let (badge, region) =
+            (HealthBadge::from_cluster(cluster), cluster.region.as_deref().unwrap_or_default());
+        if !matches_state(params, badge.category) || !["", region].contains(&wanted_region) {
+            continue;
         }
+        let mut found_nodes = Vec::new();
+        if !search.matches([&*cluster.cluster, region]) {
+            found_nodes
+                .extend(NodeRow::collect(cluster).into_iter().filter(|node| node.matches(&search, cluster)));
+            if found_nodes.is_empty() {
+                continue;
+            }
+        }
+        rows.push(ClusterRow { cluster, badge, found_nodes });
+    }
+    let lost = |row: &ClusterRow| row.lost_share().unwrap_or(0.0);
+    let share =
+        |row: &ClusterRow| row.lost_share().or(row.cluster.share.map(|share| share.fraction)).unwrap_or(0.0);
+    let load = |row: &ClusterRow| {
+        ClusterUtilization::from_cluster(row.cluster).map_or(0.0, ClusterUtilization::fraction)
+    };
+    rows.sort_by(|a, b| match params.get("sort") {
+        "name" => a.cluster.cluster.cmp(&b.cluster.cluster),
+        "share" => share(b).total_cmp(&share(a)),
+        "load" => load(b).total_cmp(&load(a)),
+        // Current shares are not used, so that rows stay in place between refreshes.
+        _ => a.badge.category.cmp(&b.badge.category).then(lost(b).total_cmp(&lost(a))),
+    });
+    rows
+}
+
+/// Renders the filter form and one page of the clusters.
+pub(super) fn render_clusters(data: &DashboardData) -> Markup {
+    let (status, params) = (&data.status, &data.params);
+    let (rows, total) = (select_clusters(status, params), status.clusters.len());
+    let page = ListPage::new(&rows, params, "page", CLUSTERS_PER_PAGE);
+    let names: BTreeSet<&str> =
+        status.clusters.iter().filter_map(|cluster| cluster.region.as_deref()).collect();
+    let mut regions = vec![("", "all regions")];
+    regions.extend(names.into_iter().map(|region| (region, region)));
+    html! {
+        (render_heading("Clusters", "/nodes"))
+        form.filters method="get" action="/#clusters" role="search" aria-label="Clusters" {
+            (render_search_field(params, "q", "Search", "Cluster, node, address or error"))
+            (render_state_select(params))
+            @if regions.len() > 1 { (render_select(params, "region", "Region", &regions)) }
+            (render_select(params, "sort", "Order", &ORDERS))
+            (render_filter_buttons(params, "clusters"))
+        }
+        p.small {
+            span role="status" {
+                @if rows.len() < total { (format_number(rows.len() as u64)) " of " } (format_count(total as u64, "cluster", "clusters")) "."
+            }
+            @if !rows.is_empty() { " " (describe_share_basis(status)) }
+        }
+        @if !rows.is_empty() { (render_cluster_table(data, page.items)) }
+        (page.render_links(params, "clusters", "clusters"))
     }
 }
 
-/// Renders the dashboard's list of all clusters, each with a table of its nodes that is expanded if there is
-/// a problem. `map`, if given, supplies each cluster's color on the world map.
-pub(super) fn render_clusters(status: &ServerStatus, map: Option<&CoverageMap>) -> Markup {
-    let hues = map.map(super::map::assign_hues).unwrap_or_default();
-    let find_coverage = |key: &str| {
-        let mut coverage = map?.clusters.iter().zip(&hues);
-        coverage.find(|(coverage, _)| coverage.cluster == key)
+/// Renders the table of the clusters in `rows`. A second line explains a cluster's problems, if it has any.
+fn render_cluster_table(data: &DashboardData, rows: &[ClusterRow]) -> Markup {
+    let clusters = || rows.iter().map(|row| row.cluster);
+    let loads = clusters()
+        .map(|cluster| ClusterUtilization::from_cluster(cluster).map(render_load).unwrap_or_default());
+    let timelines = clusters().map(|cluster| graphs::render_cluster_timeline(data, cluster));
+    let controls = clusters().map(|cluster| actions::render_cluster_actions(data, cluster));
+    let columns = [
+        OptionalColumn::new("Load", "load", loads),
+        OptionalColumn::new("History", "timeline", timelines),
+        OptionalColumn::new("Actions", "actions", controls),
+    ];
+    let column_count = 5 + columns.iter().filter(|column| column.is_shown()).count();
+    let hues = data.map.as_ref().map(map::assign_hues).unwrap_or_default();
+    let find_hue = |cluster: &ClusterStatus| {
+        let served = &data.map.as_ref().ok()?.clusters;
+        hues.get(served.iter().position(|served| *served.cluster == *cluster.cluster)?).copied()
     };
     html! {
-        (render_heading("Clusters and nodes", "/nodes"))
-        div.clusters {
-            // Hidden from screen readers, which read each cluster's row as a whole.
-            div.columns aria-hidden="true" {
-                span { "State" } span { "Cluster" } span.region { "Region" } span { "Nodes up" } span { "Clients" }
-                span { @if status.clusters.iter().any(|cluster| cluster.load.is_some()) { "Load" } }
-            }
-            @for cluster in &status.clusters {
-                @let (health, count, coverage) = (cluster.effective_state(), cluster.count_nodes(), find_coverage(&cluster.cluster));
-                details id={ "cluster-" (cluster.cluster) } open[!matches!(health, DisplayState::Up | DisplayState::Unused)] {
-                    summary {
-                        (render_state(state_icon(health), health.display_name()))
-                        b {
-                            @if let Some((_, hue)) = coverage {
+        table.rows #cluster-table {
+            thead { tr {
+                th scope="col" { "Cluster" } th scope="col" { "State" } th.region scope="col" { "Region" } th scope="col" { "Nodes up" } th scope="col" { "Share" }
+                @for column in &columns { (column.render_header()) }
+            } }
+            @for (index, row) in rows.iter().enumerate() {
+                @let (cluster, count, notes) = (row.cluster, row.cluster.count_nodes(), collect_notes(data, row));
+                tbody id={ "cluster-" (cluster.cluster) } class={ "is-" (row.badge.icon) } {
+                    tr {
+                        th scope="row" {
+                            @if let Some(hue) = find_hue(cluster) {
                                 svg class={ "swatch hue" (hue) } viewBox="0 0 10 10" aria-hidden="true" { circle cx="5" cy="5" r="4.5" {} }
                             }
-                            (cluster.cluster)
+                            a href=(data.params.cluster_url(&cluster.cluster)) { (cluster.cluster) }
                         }
-                        span.region { (cluster.region.as_deref().unwrap_or_default()) }
-                        span { (count.up) " of " (format_count(count.total as u64, "node", "nodes")) }
-                        span { @if let Some((coverage, _)) = coverage { (format_percent(coverage.clients)) " of clients" } }
-                        span.load {
-                            @let utilization = ClusterUtilization::from_cluster(cluster);
-                            @if let Some(ClusterUtilization::Reported(fraction)) = utilization {
-                                svg.bar.over[fraction > HIGH_UTILIZATION] viewBox="0 0 50 8" aria-hidden="true" {
-                                    rect width="50" height="8" {}
-                                    rect.used width=(format!("{:.0}", 50.0 * fraction.min(1.0))) height="8" {}
-                                }
-                                " "
-                            }
-                            @if let Some(utilization) = utilization { span.quiet[!matches!(utilization, ClusterUtilization::Reported(_))] { (utilization.to_label()) } }
-                        }
-                        // Only a cluster that is up needs a reason for having no viewers.
-                        @if let Some(reason) = coverage.and_then(|(coverage, _)| coverage.unused).filter(|_| health == DisplayState::Up) {
-                            span.unused { "No clients: " (reason.description()) }
-                        }
+                        td.health { (row.badge.to_markup()) }
+                        td.region { (cluster.region.as_deref().unwrap_or_default()) }
+                        td.count { (count.up) " of " (format_count(count.total as u64, "node", "nodes")) }
+                        td.share { (render_share(cluster)) }
+                        @for column in &columns { (column.render_cell(index)) }
                     }
-                    (render_node_table(cluster))
-                }
-            }
-        }
-    }
-}
-
-/// Renders the table of a cluster's nodes, with the output of failing checks.
-fn render_node_table(cluster: &ClusterStatus) -> Markup {
-    html! {
-        div.wide { table {
-            thead { tr { th.key scope="col" { "Node" } th.held scope="col" { "State" } th.addresses scope="col" { "Addresses" } th scope="col" { "Health checks" } } }
-            tbody {
-                @for NodeStatus { node, state: health } in cluster.node_statuses().iter() {
-                    @let targets: Vec<&TargetStatus> = cluster.targets.iter().filter(|target| target.node == *node).collect();
-                    tr {
-                        th scope="row" { (node) }
-                        td { (render_state(state_icon(*health), health.display_name())) }
-                        td.addresses { @for address in distinct_values(&targets, |target| &target.address) { code { (address) } " " } }
-                        td { @if !targets.is_empty() { (render_check_results(&targets)) } }
+                    @if !notes.is_empty() {
+                        tr.notes { td colspan=(column_count) { @for note in &notes { p { (note) } } } }
                     }
                 }
             }
-        } }
-    }
-}
-
-/// Returns the distinct values of `field` across the health check results in `targets`, in order of first
-/// appearance.
-fn distinct_values<'t>(
-    targets: &[&'t TargetStatus],
-    field: impl Fn(&'t TargetStatus) -> &'t str,
-) -> Vec<&'t str> {
-    let mut values: Vec<&str> = Vec::new();
-    for value in targets.iter().map(|target| field(target)) {
-        if !values.contains(&value) {
-            values.push(value);
         }
     }
-    values
 }
 
-/// Returns the health check results in `targets` (one per node address and check) that are not up or report a
-/// failure. Groups them by state, cause, and whether they are held down for flapping.
-fn group_by_problem<'t>(targets: &[&'t TargetStatus]) -> Vec<Vec<&'t TargetStatus>> {
-    let mut groups: Vec<Vec<&TargetStatus>> = Vec::new();
-    let problem =
-        |target: &'t TargetStatus| (target.display_state(), &target.cause, target.held_down_for_s.is_some());
-    for target in targets.iter().filter(|target| target.verdict != DisplayState::Up || target.cause.is_some())
-    {
-        match groups.iter_mut().find(|group| problem(group[0]) == problem(target)) {
-            Some(group) => group.push(target),
-            None => groups.push(vec![target]),
-        }
+/// Returns the lines below a cluster's row: the nodes that the search found or else those with problems,
+/// where its traffic went, and why it has no clients although it is up.
+fn collect_notes(data: &DashboardData, row: &ClusterRow) -> Vec<Markup> {
+    let (cluster, params) = (row.cluster, &data.params);
+    let mut notes = Vec::new();
+    if row.found_nodes.is_empty() {
+        let mut nodes = NodeRow::collect(cluster);
+        nodes.retain(|node| node.badge.category <= HealthCategory::Drained);
+        notes.extend(render_node_summary(&nodes));
+    } else {
+        let url =
+            params.url_with(&[("cluster", &*cluster.cluster), ("state", ""), ("region", ""), ("page", "")]);
+        let count = format_count(row.found_nodes.len() as u64, "matching node", "matching nodes");
+        let summary = render_node_summary(&row.found_nodes).unwrap_or_default();
+        notes.push(html! { a href={ (url) "#nodes" } { (count) } ": " (summary) });
     }
-    groups
+    notes.extend(cluster.failover.as_ref().map(|failover| render_failover(failover, MAX_NAMED, params)));
+    notes.extend(render_unused_reason(data, cluster));
+    notes
 }
 
-/// Returns whether a node address stays in DNS answers although its health check is flapping or partially
-/// failing.
-fn is_in_rotation_despite_failures(target: &TargetStatus) -> bool {
-    let fails_partly = target.cause.as_ref().is_some_and(|cause| cause.starts_with(PARTIAL_LAYER));
-    (target.held_down_for_s.is_some() || fails_partly) && target.counts_as != DisplayState::Down
-}
-
-/// Renders a node's health check failures, overrides and warnings for the dashboard. `targets` has one status
-/// for each combination of the node's addresses and health checks.
-fn render_check_results(targets: &[&TargetStatus]) -> Markup {
-    let (problems, address_count) =
-        (group_by_problem(targets), distinct_values(targets, |target| &target.address).len());
-    let healthy_secs = targets.iter().map(|target| target.age_s).min().unwrap_or(0);
-    let expiring = targets.iter().filter(|target| target.certificate_ends_soon == Some(true));
-    html! {
-        ul.said {
-            @for group in &problems {
-                @let target = group[0];
-                li {
-                    b { (distinct_values(group, |target| &target.check).join(" and ")) }
-                    @let failing = distinct_values(group, |target| &target.address);
-                    @if failing.len() < address_count { @for address in failing { " " code { (address) } } }
-                    ": " (target.display_state().display_name()) " for " (format_duration(target.age_s))
-                    @if let Some(cause) = &target.cause { ", " q { (cause) } }
-                    @if let Some(remaining_secs) = target.held_down_for_s { ", flapping (hold-down ends in " (format_duration(remaining_secs)) ")" }
-                    @if is_in_rotation_despite_failures(target) { "; kept in rotation because too few other nodes are up" }
-                }
-            }
-            @if problems.is_empty() { li.quiet { "Passing for " (format_duration(healthy_secs)) } }
-            @if let Some(pinned) = targets.iter().find_map(|target| target.active_override.as_ref()) { li { "Override " b { (pinned.verdict) } ": " (pinned.why) } }
-            @if let Some(clients) = targets.iter().filter_map(|target| target.clients).max() { li { (format_client_count(clients)) } }
-            @if let Some(warning) = targets.iter().find_map(|target| target.warning.as_ref()) { li { "Warning: " q { (warning) } } }
-            @if let Some(days) = expiring.filter_map(|target| target.certificate_days_left).min() { li { "Certificate expires in " (days) @if days == 1 { " day" } @else { " days" } } }
+/// Renders the names and states of the first few `nodes` in one line, such as `sin-1, sin-2 down (connect:
+/// refused)`. Consecutive nodes with the same state and error are grouped. Returns `None` if there are none.
+fn render_node_summary(nodes: &[NodeRow]) -> Option<Markup> {
+    let named = &nodes[..nodes.len().min(MAX_NAMED)];
+    let groups = named.chunk_by(|a, b| a.badge.label == b.badge.label && a.cause() == b.cause());
+    let summary = html! {
+        @for (index, group) in groups.enumerate() {
+            @if index > 0 { "; " }
+            (group.iter().map(|node| &*node.status.node).collect::<Vec<_>>().join(", ")) " " (group[0].badge.label)
+            @if let Some(cause) = group[0].cause() { " (" (render_message(cause)) ")" }
         }
-    }
+        @if nodes.len() > named.len() { "; and " (nodes.len() - named.len()) " more" }
+    };
+    (!nodes.is_empty()).then_some(summary)
+}
+
+/// Renders why a cluster has no clients of the service on the dashboard's map although its nodes are up.
+/// Returns `None` if it has clients, or if its state is explanation enough.
+pub(super) fn render_unused_reason(data: &DashboardData, cluster: &ClusterStatus) -> Option<Markup> {
+    let served =
+        data.map.as_ref().ok()?.clusters.iter().find(|served| *served.cluster == *cluster.cluster)?;
+    // A cluster with a tiny share of the address space can still get many queries.
+    let has_queries = data.status.share_window.is_some()
+        && cluster.failover.is_none()
+        && cluster.share.is_some_and(|share| share.fraction > 0.0);
+    let reason = served.unused.filter(|_| cluster.effective_state() == DisplayState::Up && !has_queries)?;
+    Some(html! { "No clients: " (render_message(reason.description())) })
 }

@@ -2,9 +2,12 @@
 
 use maud::{Markup, html};
 
-use super::format::{format_duration, render_command};
+use super::format::{format_duration, render_command, render_message};
 use super::render_heading;
 use crate::admin::responses::{DrillState, DrillStatus};
+
+/// The maximum number of addresses that are listed.
+const MAX_ADDRESSES: usize = 20;
 
 /// Renders the dashboard section for the running or most recent drill (a failover test that makes chosen
 /// nodes fail), with how long each address took to be removed from DNS answers and to return.
@@ -16,18 +19,19 @@ pub(super) fn render_drill(drill: Option<&DrillStatus>) -> Markup {
         @if let Some(drill) = drill {
             p {
                 @if drill.state == DrillState::Running { b { "Running" } " for " (format_duration(drill.elapsed_secs as u64)) }
-                @else { b { "Ended" } " after " (format_duration(drill.ended_secs.unwrap_or(0.0) as u64)) ": " (drill.end_reason.as_deref().unwrap_or_default()) }
+                @else { b { "Ended" } " after " (format_duration(drill.ended_secs.unwrap_or(0.0) as u64)) ": " (render_message(drill.end_reason.as_deref().unwrap_or_default())) }
             }
             div.wide { table {
                 thead { tr { th scope="col" { "Address" } th scope="col" { "Time to removal" } th scope="col" { "Time to recovery" } } }
                 tbody {
-                    @for address in &drill.addresses {
+                    @for address in drill.addresses.iter().take(MAX_ADDRESSES) {
                         // All times are relative to the start of the drill.
                         @let recovery_secs = address.restored_secs.zip(drill.ended_secs).map(|(recovery_secs, ended)| recovery_secs - ended);
                         tr { th scope="row" { code { (address.address) } } td { (format_seconds(address.removed_secs)) } td { (format_seconds(recovery_secs)) } }
                     }
                 }
             } }
+            @if drill.addresses.len() > MAX_ADDRESSES { p.small { "and " (drill.addresses.len() - MAX_ADDRESSES) " more" } }
         } @else {
             p.quiet { "No drills since the server started. To simulate a cluster failure, run " (render_command("steerdns drill --worst cluster")) }
         }

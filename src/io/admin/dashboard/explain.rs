@@ -3,18 +3,18 @@
 use maud::{Markup, html};
 use serde_json::Value;
 
-use super::format::{json_items, json_str, render_command, strip_trailing_dot};
-use super::{DashboardParams, render_heading, render_state};
+use super::format::{json_items, json_str, render_command, render_message, strip_trailing_dot};
+use super::{DashboardParams, MAX_LISTED_SERVICES, render_heading, render_state};
 
 /// Renders the dashboard form that asks which DNS answer a client gets and why, with fields for a name, a
 /// client and a record type.
 pub(super) fn render_form(params: &DashboardParams, services: &[&str]) -> Markup {
-    let example = services.last().copied().unwrap_or_default();
+    let example = services.first().copied().unwrap_or_default();
     html! {
         (render_heading("Query lookup", ""))
         form method="get" action="/#explain" {
             label { "Name" input name="name" list="services" value=[non_empty(params.get("name"))] placeholder=(strip_trailing_dot(example)) required autocomplete="off" spellcheck="false"; }
-            datalist #services { @for service in services { option value=(strip_trailing_dot(service)) {} } }
+            datalist #services { @for service in services.iter().take(MAX_LISTED_SERVICES) { option value=(strip_trailing_dot(service)) {} } }
             label { "Client address" input name="client" value=[non_empty(params.get("client"))] placeholder="175.139.142.1" autocomplete="off" spellcheck="false" inputmode="url"; }
             label { "Type" select name="type" { @for rtype in ["A", "AAAA"] { option selected[params.get("type") == rtype] { (rtype) } } } }
             button { "Explain" }
@@ -36,7 +36,7 @@ pub(super) fn render_explanation(
 ) -> Markup {
     match explanation {
         None => html! {},
-        Some(Err(message)) => html! { p.refused { (message) } },
+        Some(Err(message)) => html! { p.refused { (render_message(message)) } },
         Some(Ok(explanation)) => html! {
             (render_answer(explanation))
             (render_details(explanation))
@@ -61,7 +61,7 @@ fn render_answer(explanation: &Value) -> Markup {
                 b { "No cluster" } " can serve " (strip_trailing_dot(json_str(&explanation["service"]))) " " (json_str(&explanation["family"])) ": SERVFAIL"
             }
         }
-        p { "Reason " b #reason { (reason) } ": " (describe_skipped_best(explanation)) (describe_reason(reason)) "." }
+        p { "Reason " b #reason { (reason) } ": " (render_message(&describe_skipped_best(explanation))) (describe_reason(reason)) "." }
     }
 }
 
@@ -78,7 +78,7 @@ fn describe_skipped_best(explanation: &Value) -> String {
         "dead" => "is down",
         "drained" => "is drained",
         "withdrawn" => "has no addresses in rotation",
-        _ if !best["held_back_s"].is_null() => "is awaiting manual failback (run “steerdns clear”)",
+        _ if !best["held_back_s"].is_null() => "is awaiting manual failback (run `steerdns clear`)",
         _ => return String::new(),
     };
     format!("top-ranked cluster {} {reason}; ", json_str(&best["cluster"]))
@@ -119,23 +119,27 @@ fn render_details(explanation: &Value) -> Markup {
     html! {
         dl {
             dt { "Client" } dd { (json_str(&explanation["client"])) }
-            @if let Some(follows) = field("follows") { dt { "Routed as" } dd { (follows) } }
-            @if let Some(place) = field("place") { dt { "Location" } dd { (place) @for known in json_items(&explanation["known"]) { br; span.small { (json_str(known)) } } } }
-            @if let Some(unknown) = field("unknown") { dt { "Location" } dd { "unknown: " (unknown) } }
-            @if let Some(rule) = field("rule") { dt { "Rule" } dd { (rule) " (policy " (json_str(&explanation["policy"])) ")" } }
-            @if let Some(basis) = field("basis") { dt { "Cost basis" } dd { (basis) } }
+            @if let Some(follows) = field("follows") { dt { "Routed as" } dd { (render_message(follows)) } }
+            @if let Some(place) = field("place") { dt { "Location" } dd { (place) @for known in json_items(&explanation["known"]) { br; span.small { (render_message(json_str(known))) } } } }
+            @if let Some(unknown) = field("unknown") { dt { "Location" } dd { "unknown: " (render_message(unknown)) } }
+            @if let Some(rule) = field("rule") { dt { "Rule" } dd { (render_message(rule)) " (policy " (json_str(&explanation["policy"])) ")" } }
+            @if let Some(basis) = field("basis") { dt { "Cost basis" } dd { (render_message(basis)) } }
             dt { "Slot" } dd {
                 (explanation["slot"])
                 @if let Some(rank) = explanation["begins"].as_u64().filter(|rank| *rank > 0) { " (to balance load, clients in this slot skip the clusters ranked above position " (rank + 1) ")" }
             }
-            dt { "ECS scope" } dd { "/" (explanation["scope"]) ": " (json_str(&explanation["scope_why"])) }
-            dt { "TTL" } dd { (explanation["ttl_s"]) " s: " (json_str(&explanation["ttl_why"])) }
+            dt { "ECS scope" } dd { "/" (explanation["scope"]) ": " (render_message(json_str(&explanation["scope_why"]))) }
+            dt { "TTL" } dd { (explanation["ttl_s"]) " s: " (render_message(json_str(&explanation["ttl_why"]))) }
         }
     }
 }
 
 /// How many clusters of the ranked list are displayed after the chosen one.
 const RUNNERS_UP: usize = 3;
+/// The maximum number of clusters that are listed before the chosen one, and again under "more".
+const MAX_RANKED: usize = 20;
+/// The maximum number of failing or overridden node addresses that are listed for each cluster.
+const MAX_LISTED_NODES: usize = 6;
 
 /// Renders the clusters in a client's order of preference, with the reasons why any are unavailable, from the
 /// `/explain` JSON in `explanation`.
@@ -143,13 +147,16 @@ fn render_ranked_list(explanation: &Value) -> Markup {
     let entries: Vec<&Value> = json_items(&explanation["list"]).collect();
     let chosen = entries.iter().position(|entry| entry["cluster"] == explanation["cluster"]).unwrap_or(0);
     let (first, rest) = entries.split_at(entries.len().min(chosen + 1 + RUNNERS_UP));
+    let (skipped, hidden) = (chosen.saturating_sub(MAX_RANKED), rest.len().saturating_sub(MAX_RANKED));
     let show_costs = entries.iter().any(|entry| cost_ms(entry) > 0.0);
     html! {
-        ol.ranked { (render_ranked_entries(first, explanation, show_costs)) }
+        @if skipped > 0 { p.small { "The ranking is shown from position " (skipped + 1) "." } }
+        ol.ranked start=(skipped + 1) { (render_ranked_entries(&first[skipped..], explanation, show_costs)) }
         @if !rest.is_empty() {
             details {
                 summary { "and " (rest.len()) " more" }
-                ol.ranked start=(first.len() + 1) { (render_ranked_entries(rest, explanation, show_costs)) }
+                ol.ranked start=(first.len() + 1) { (render_ranked_entries(&rest[..rest.len() - hidden], explanation, show_costs)) }
+                @if hidden > 0 { p.small { "See the JSON for the complete ranking." } }
             }
         }
     }
@@ -172,12 +179,12 @@ fn render_ranked_entries(entries: &[&Value], explanation: &Value, show_costs: bo
                     (render_state(pool_status_icon(pool_status), pool_status_label(pool_status))) " "
                     @if show_costs { (format!("{:.1} ms", cost_ms(entry))) " " }
                     @if let Some(penalty) = entry["penalty_ms"].as_f64().filter(|ms| *ms > 0.0) { (format!("+ {penalty:.0} ms penalty ")) }
-                    span.small { (json_str(&entry["why"])) }
-                    @for node in json_items(&entry["nodes"]).filter(|node| !json_str(&node["cause"]).is_empty() || !json_str(&node["pinned"]).is_empty()) {
+                    span.small { (render_message(json_str(&entry["why"]))) }
+                    @for node in json_items(&entry["nodes"]).filter(|node| !json_str(&node["cause"]).is_empty() || !json_str(&node["pinned"]).is_empty()).take(MAX_LISTED_NODES) {
                         br; span.small {
                             (json_str(&node["node"])) " " code { (json_str(&node["address"])) } " " (json_str(&node["verdict"])) " for " (node["age_s"]) " s"
-                            @if let Some(cause) = Some(json_str(&node["cause"])).filter(|cause| !cause.is_empty()) { ", " q { (cause) } }
-                            @if let Some(pinned) = Some(json_str(&node["pinned"])).filter(|pinned| !pinned.is_empty()) { ", override " (pinned) }
+                            @if let Some(cause) = Some(json_str(&node["cause"])).filter(|cause| !cause.is_empty()) { ", " q { (render_message(cause)) } }
+                            @if let Some(pinned) = Some(json_str(&node["pinned"])).filter(|pinned| !pinned.is_empty()) { ", override " (render_message(pinned)) }
                         }
                     }
                 }

@@ -2,10 +2,10 @@
 
 use maud::{Markup, html};
 
-use super::format::format_duration;
+use super::format::{format_count, format_duration, render_message};
 use super::{render_heading, render_state};
 use steerdns_core::observability::alert::git_sync::short_commit_id;
-use steerdns_core::observability::status::FleetStatus;
+use steerdns_core::observability::status::{FleetStatus, NameserverStatus};
 
 /// Returns the dashboard's label for a kind of state in which the fleet's nameservers disagree (an entry of
 /// [`FleetStatus::differ`]), such as `configuration` for `files`.
@@ -20,28 +20,64 @@ fn difference_label(what: &str) -> &str {
 }
 
 /// Renders a row for each nameserver: whether it is reachable, has all changes, and runs the same
-/// configuration.
+/// configuration as this one. Unreachable nameservers come first.
 pub(super) fn render_fleet(fleet: &FleetStatus) -> Markup {
+    let mut servers: Vec<(usize, &NameserverStatus)> = fleet.servers.iter().enumerate().collect();
+    servers.sort_by_key(|(_, server)| server.heard);
     html! {
         (render_heading("Nameservers", "status"))
-        @if let Some(reason) = &fleet.outside { p { "This nameserver has not joined its fleet and is running standalone: " (reason) } }
-        @else if fleet.alone { p { "This nameserver cannot reach any other fleet member and is relying on its own health checks." } }
-        @if !fleet.differ.is_empty() { p { "Out of sync: " (fleet.differ.iter().map(|what| difference_label(what)).collect::<Vec<_>>().join(", ")) "." } }
-        ul {
-            @for server in &fleet.servers {
-                li {
-                    b { (server.server) } " "
-                    @match (server.heard, server.heard_s_ago) {
-                        (true, _) => (render_state("up", "reachable")),
-                        (_, None) => (render_state("down", "never seen")),
-                        (_, Some(seconds)) => { (render_state("down", "unreachable")) " for " (format_duration(seconds)) }
-                    }
-                    @if server.lacks > 0 { ", behind by " (server.lacks) @if server.lacks == 1 { " change" } @else { " changes" } }
-                    @if let Some(commit) = &server.commit { ", commit " code { (short_commit_id(commit)) } }
-                    @if server.files != fleet.servers[0].files { ", different configuration" }
-                    @if server.geoip != fleet.servers[0].geoip { ", different GeoIP databases" }
+        @if let Some(reason) = &fleet.outside { p.refused { "This nameserver has not joined its fleet and is running standalone: " (render_message(reason)) } }
+        @else if fleet.alone { p.refused { "This nameserver cannot reach any other fleet member and is relying on its own health checks." } }
+        @if !fleet.differ.is_empty() { p.excess { "Out of sync: " (fleet.differ.iter().map(|what| difference_label(what)).collect::<Vec<_>>().join(", ")) "." } }
+        @if let Some(local) = fleet.servers.first() {
+            table.rows {
+                thead { tr { th scope="col" { "Nameserver" } th scope="col" { "State" } th.region scope="col" { "Probe region" } th scope="col" { "Version" } th scope="col" { "Synchronization" } } }
+                @for (index, server) in servers {
+                    @let differences = list_differences(server, local, fleet);
+                    tbody.is-down[!server.heard] { tr {
+                        th scope="row" { (server.server) }
+                        td.health {
+                            @match (server.heard, server.heard_s_ago) {
+                                (true, _) => (render_state("up", "reachable")),
+                                (_, None) => (render_state("down", "never seen")),
+                                (_, Some(seconds)) => { (render_state("down", "unreachable")) " for " (format_duration(seconds)) }
+                            }
+                        }
+                        td.region { (server.region) }
+                        td { (server.version) @if let Some(commit) = &server.commit { " " span.quiet { "commit " code { (short_commit_id(commit)) } } } }
+                        td {
+                            @if index == 0 { span.quiet { "this nameserver" } }
+                            @else if !differences.is_empty() { span.excess { (differences.join(", ")) } }
+                            @else if server.heard { "in sync" }
+                            @else { span.quiet { "unknown" } }
+                        }
+                    } }
                 }
             }
         }
     }
+}
+
+/// Returns a phrase for each way in which another nameserver of the fleet differs from `local`, the one that
+/// serves the dashboard. State that the other has not reported is no difference.
+fn list_differences(server: &NameserverStatus, local: &NameserverStatus, fleet: &FleetStatus) -> Vec<String> {
+    let mut differences = Vec::new();
+    if server.lacks > 0 {
+        differences.push(format!("behind by {}", format_count(server.lacks, "change", "changes")));
+    }
+    for (what, theirs, ours) in [
+        ("files", &server.files, &local.files),
+        ("databases", &server.geoip, &local.geoip),
+        ("verdicts", &server.verdicts, &local.verdicts),
+        ("records", &server.records, &local.records),
+    ] {
+        // Health status and records differ briefly whenever they change, and always for an unreachable
+        // nameserver.
+        let is_significant = matches!(what, "files" | "databases")
+            || server.heard && fleet.differ.iter().any(|differing| differing == what);
+        if is_significant && !theirs.is_empty() && theirs != ours {
+            differences.push(format!("different {}", difference_label(what)));
+        }
+    }
+    differences
 }

@@ -1,12 +1,15 @@
 //! Renders the world map: which cluster serves which locations, the state of each cluster, and where queries
 //! come from.
 
+use std::collections::HashMap;
+
 use maud::{Markup, html};
 
-use super::clusters::{ClusterUtilization, state_icon};
-use super::format::{format_number, format_percent, strip_trailing_dot};
-use super::{DashboardData, render_heading};
+use super::format::{format_number, format_percent, render_message, strip_trailing_dot};
+use super::health::{ClusterUtilization, HealthBadge};
+use super::{DashboardData, DashboardParams, MAX_LISTED_SERVICES, render_heading};
 use steerdns_core::authority::impact::coverage_map::{AreaCoverage, CellOwner, ClusterCoverage, CoverageMap};
+use steerdns_core::observability::alert::display_state::DisplayState;
 use steerdns_core::observability::status::{ClusterStatus, ServerStatus};
 use steerdns_core::topology::geo::grid::grid_position;
 use steerdns_core::topology::geo::location::GeoPoint;
@@ -26,6 +29,8 @@ const MARKER_RADIUS: f64 = 15.0;
 const DOWN_MARKER_RADIUS: f64 = 22.0;
 /// How many passes are made to move overlapping markers apart.
 const SEPARATION_PASSES: usize = 30;
+/// The maximum number of clusters with a marker. More would hide the map and each other.
+const MAX_MARKERS: usize = 40;
 /// How many countries are listed as query sources.
 const MAX_LISTED_COUNTRIES: usize = 12;
 
@@ -36,17 +41,20 @@ pub(super) fn render_map_section(data: &DashboardData, services: &[&str]) -> Mar
     let map = match &data.map {
         Ok(map) => map,
         Err(message) => {
-            return html! { (render_heading(title, "/map")) (render_service_selector(services, data.params.get("map"))) p.refused { (message) } };
+            return html! { (render_heading(title, "/map")) (render_service_selector(services, data.params.get("map"), &data.params)) p.refused { (render_message(message)) } };
         }
     };
     let json_url = format!("/map?name={}&type={}", strip_trailing_dot(&map.service), map.family);
+    let hues = assign_hues(map);
+    let markers = build_markers(map, &hues, &data.status);
     html! {
         (render_heading(title, &json_url))
-        (render_service_selector(services, &format!("{} {}", map.service, map.family)))
+        (render_service_selector(services, &format!("{} {}", map.service, map.family), &data.params))
         figure {
-            (render_svg(map, &data.status))
+            (render_svg(map, &markers, &hues, &data.params))
             figcaption {
                 "Each area has the color of the cluster that serves most of its clients. "
+                @if markers.len() < map.clusters.len() { "Markers show " (markers.len()) " of " (map.clusters.len()) " clusters: those with problems, then the largest. " }
                 @if map.unanswered + map.dead > 0.0 { "Red dashes mark areas where clients get no answer or are sent to nodes that are down. " }
                 @if data.status.clusters.iter().any(|cluster| matches!(ClusterUtilization::from_cluster(cluster), Some(ClusterUtilization::Reported(_)))) {
                     "The ring around a cluster shows its utilization. "
@@ -56,32 +64,38 @@ pub(super) fn render_map_section(data: &DashboardData, services: &[&str]) -> Mar
         }
         details {
             summary { "Show as text" }
-            (render_text_summary(map))
+            (render_text_summary(map, &markers))
         }
     }
 }
 
 /// Renders the dashboard form that selects the service and record type shown on the world map. `selected` may
-/// be missing from `services`, because a service may have been renamed.
-fn render_service_selector(services: &[&str], selected: &str) -> Markup {
+/// be missing from `services`, because a service may have been renamed. If there are too many services for a
+/// drop-down list, the user types the name.
+fn render_service_selector(services: &[&str], selected: &str, params: &DashboardParams) -> Markup {
     let choices =
         || services.iter().flat_map(|service| ["A", "AAAA"].map(|family| format!("{service} {family}")));
     html! {
         form.inline method="get" action="/#map" {
-            label { "Service" select name="map" {
-                @if !choices().any(|choice| choice == selected) { option value="" selected disabled { "Select a service" } }
-                @for choice in choices() {
-                    option value=(choice) selected[choice == selected] { (choice.replacen(". ", " ", 1)) }
-                }
-            } }
-            button { "Show" }
+            @if services.len() > MAX_LISTED_SERVICES {
+                label { "Service" input name="map" list="services" value=(selected.replacen(". ", " ", 1)) autocomplete="off" spellcheck="false"; }
+            } @else {
+                label { "Service" select name="map" data-submit {
+                    @if !choices().any(|choice| choice == selected) { option value="" selected disabled { "Select a service" } }
+                    @for choice in choices() {
+                        option value=(choice) selected[choice == selected] { (choice.replacen(". ", " ", 1)) }
+                    }
+                } }
+            }
+            button.secondary { "Show" }
+            (params.render_hidden_fields(&["map"]))
         }
     }
 }
 
-/// Renders the text version of the dashboard's world map: the countries that each cluster serves, and where
-/// queries come from.
-fn render_text_summary(map: &CoverageMap) -> Markup {
+/// Renders the text version of the dashboard's world map: the countries that each cluster in `markers`
+/// serves, and where queries come from.
+fn render_text_summary(map: &CoverageMap, markers: &[MapMarker]) -> Markup {
     let is_main_cluster = |part: &AreaCoverage, cluster: &str| {
         part.by.first().is_some_and(|(by, _)| by.as_deref() == Some(cluster)) && part.country.is_some()
     };
@@ -97,8 +111,8 @@ fn render_text_summary(map: &CoverageMap) -> Markup {
                 @if index > 0 { ", " } (part.country.as_deref().unwrap_or("unknown location")) " " (share(part))
             } "." }
         }
-        dl { @for served_by in &map.clusters {
-            dt { (served_by.cluster) } dd { (format_percent(served_by.clients)) " of clients: " (countries_served(&served_by.cluster)) }
+        dl { @for marker in markers {
+            dt { (marker.key) } dd { (format_percent(marker.address_share)) " of address space: " (countries_served(marker.key)) }
         } }
     }
 }
@@ -106,6 +120,9 @@ fn render_text_summary(map: &CoverageMap) -> Markup {
 /// A cluster's marker on the map.
 struct MapMarker<'m> {
     key: &'m str,
+    /// The cluster's index in [`CoverageMap::clusters`].
+    index: usize,
+    address_share: f64,
     position: (f64, f64),
     icon: &'static str,
     state_label: &'static str,
@@ -130,21 +147,32 @@ struct LabelPosition {
 }
 
 /// Renders the dashboard's world map as SVG: land colored by the cluster that serves it, circles for query
-/// sources, and a marker with each cluster's health.
-fn render_svg(map: &CoverageMap, status: &ServerStatus) -> Markup {
-    let markers = build_markers(map, status);
-    let labels = layout_labels(&markers);
+/// sources, and `markers`, which show clusters' health. `hues` has the color index of every cluster.
+fn render_svg(map: &CoverageMap, markers: &[MapMarker], hues: &[usize], params: &DashboardParams) -> Markup {
+    let labels = layout_labels(markers);
     let (width, height) = (180.0 * CELL_SIZE, ROW_COUNT * CELL_SIZE);
-    let client_share =
-        |index: usize| map.clusters.get(index).map_or(0.0, |client_share| client_share.clients);
+    // The areas of clusters without a marker are drawn as one path for each color.
+    let mut unmarked_hues: Vec<Option<usize>> = hues.iter().copied().map(Some).collect();
+    for marker in markers {
+        unmarked_hues[marker.index] = None;
+    }
+    let unmarked_land = |hue: usize| {
+        land_path(
+            map,
+            |owner| matches!(owner, CellOwner::Cluster(index) if unmarked_hues.get(index) == Some(&Some(hue))),
+        )
+    };
     html! {
         svg.world viewBox={ "0 " (FIRST_ROW * CELL_SIZE) " " (width) " " (height) } role="group" aria-label="World map of clusters and the areas they serve" {
-            path.land.unknown d=(land_path(map, CellOwner::Unknown)) {}
-            path.land.nobody d=(land_path(map, CellOwner::Unserved)) {}
-            @for (index, marker) in markers.iter().enumerate() {
-                a.territory href={ "#cluster-" (marker.key) } {
-                    title { (marker.key) ": " (marker.state_label) ", serves " (format_percent(client_share(index))) " of clients" @if let Some(utilization @ (ClusterUtilization::Reported(_) | ClusterUtilization::Estimated(_))) = marker.utilization { ", " (utilization.to_label()) } }
-                    path class={ "land hue" (marker.hue) } d=(land_path(map, CellOwner::Cluster(index))) {}
+            path.land.unknown d=(land_path(map, |owner| owner == CellOwner::Unknown)) {}
+            path.land.nobody d=(land_path(map, |owner| owner == CellOwner::Unserved)) {}
+            g.unmarked {
+                @for hue in (0..HUE_COUNT).filter(|hue| unmarked_hues.contains(&Some(*hue))) { path class={ "land hue" (hue) } d=(unmarked_land(hue)) {} }
+            }
+            @for marker in markers {
+                a.territory href=(params.cluster_url(marker.key)) {
+                    title { (marker.key) ": " (marker.state_label) ", serves " (format_percent(marker.address_share)) " of address space" @if let Some(utilization @ (ClusterUtilization::Reported(_) | ClusterUtilization::Estimated(_))) = marker.utilization { ", " (utilization.to_label()) } }
+                    path class={ "land hue" (marker.hue) } d=(land_path(map, |owner| owner == CellOwner::Cluster(marker.index))) {}
                     circle.reach cx=(marker.position.0) cy=(marker.position.1) r=(2.0 * MARKER_RADIUS) {}
                 }
             }
@@ -156,7 +184,7 @@ fn render_svg(map: &CoverageMap, status: &ServerStatus) -> Markup {
                 }
             }
             g.marks aria-hidden="true" {
-                @for (marker, label) in sort_for_drawing(&markers, &labels) {
+                @for (marker, label) in sort_for_drawing(markers, &labels) {
                     @let radius = marker.radius();
                     g class={ "mark " (marker.icon) " hue" (marker.hue) } {
                         g.sign {
@@ -195,24 +223,33 @@ fn project_point(point: GeoPoint) -> (f64, f64) {
     ((x * CELL_SIZE).round(), (y * CELL_SIZE).round())
 }
 
-/// Builds each cluster's marker for the dashboard's world map, with its position, color and health, and moves
-/// overlapping markers apart.
-fn build_markers<'m>(map: &'m CoverageMap, status: &ServerStatus) -> Vec<MapMarker<'m>> {
-    let marker = |(served, hue): (&'m ClusterCoverage, usize)| {
-        let cluster = status.clusters.iter().find(|cluster| *cluster.cluster == *served.cluster);
-        let state = cluster.map(ClusterStatus::effective_state).unwrap_or_default();
-        let (icon, state_label, utilization) =
-            (state_icon(state), state.display_name(), cluster.and_then(ClusterUtilization::from_cluster));
-        MapMarker {
+/// Builds the clusters' markers for the dashboard's world map, with their positions, colors (from `hues`) and
+/// health, and moves overlapping markers apart. If there are too many clusters, those with problems and then
+/// those that serve the most address space get one.
+fn build_markers<'m>(map: &'m CoverageMap, hues: &[usize], status: &ServerStatus) -> Vec<MapMarker<'m>> {
+    let by_name: HashMap<&str, &ClusterStatus> =
+        status.clusters.iter().map(|cluster| (&*cluster.cluster, cluster)).collect();
+    let mut candidates = Vec::new();
+    for (index, (served, hue)) in map.clusters.iter().zip(hues).enumerate() {
+        let cluster = by_name.get(served.cluster.as_str()).copied();
+        let badge = cluster.map_or(HealthBadge::new(DisplayState::Unknown, None), HealthBadge::from_cluster);
+        let marker = MapMarker {
             key: &served.cluster,
+            index,
+            address_share: served.clients,
             position: cluster_position(served),
-            icon,
-            state_label,
-            utilization,
-            hue,
-        }
-    };
-    let mut markers: Vec<MapMarker> = map.clusters.iter().zip(assign_hues(map)).map(marker).collect();
+            icon: badge.icon,
+            state_label: badge.label,
+            utilization: cluster.and_then(ClusterUtilization::from_cluster),
+            hue: *hue,
+        };
+        candidates.push((badge.category, marker));
+    }
+    candidates.sort_by(|a, b| a.0.cmp(&b.0).then(b.1.address_share.total_cmp(&a.1.address_share)));
+    let mut markers: Vec<MapMarker> =
+        candidates.into_iter().take(MAX_MARKERS).map(|(_, marker)| marker).collect();
+    // In configuration order, markers and labels do not move when the shares change.
+    markers.sort_by_key(|marker| marker.index);
     separate_markers(&mut markers);
     markers
 }
@@ -232,12 +269,12 @@ fn cluster_position(served: &ClusterCoverage) -> (f64, f64) {
 pub(super) fn assign_hues(map: &CoverageMap) -> Vec<usize> {
     let mut assigned: Vec<((f64, f64), usize)> = Vec::new();
     for pos in map.clusters.iter().map(cluster_position) {
-        let nearest_use = |hue: usize| {
-            let same = assigned.iter().filter(|(_, other)| *other == hue);
-            same.map(|(other, _)| (other.0 - pos.0).hypot(other.1 - pos.1)).fold(f64::INFINITY, f64::min)
-        };
+        let mut nearest_use = [f64::INFINITY; HUE_COUNT];
+        for (other, hue) in &assigned {
+            nearest_use[*hue] = nearest_use[*hue].min((other.0 - pos.0).hypot(other.1 - pos.1));
+        }
         let hue =
-            (0..HUE_COUNT).rev().max_by(|a, b| nearest_use(*a).total_cmp(&nearest_use(*b))).unwrap_or(0);
+            (0..HUE_COUNT).rev().max_by(|a, b| nearest_use[*a].total_cmp(&nearest_use[*b])).unwrap_or(0);
         assigned.push((pos, hue));
     }
     assigned.into_iter().map(|(_, hue)| hue).collect()
@@ -307,12 +344,12 @@ fn layout_labels(markers: &[MapMarker]) -> Vec<LabelPosition> {
     markers.iter().map(label).collect()
 }
 
-/// Returns the SVG path for the world map's land cells whose clients go to `holder`: a cluster, no cluster,
-/// or unknown. Each run of adjacent cells is one line, which is stroked as dots.
-fn land_path(map: &CoverageMap, holder: CellOwner) -> String {
+/// Returns the SVG path for the world map's land cells whose owner (a cluster, no cluster, or unknown)
+/// `is_included` accepts. Each run of adjacent cells is one line, which is stroked as dots.
+fn land_path(map: &CoverageMap, is_included: impl Fn(CellOwner) -> bool) -> String {
     use std::fmt::Write;
     let mut cells =
-        map.land.iter().filter(|(_, cell_holder)| *cell_holder == holder).map(|(cell, _)| *cell).peekable();
+        map.land.iter().filter(|(_, owner)| is_included(*owner)).map(|(cell, _)| *cell).peekable();
     let mut path = String::new();
     while let Some(first) = cells.next() {
         let mut length = 1;

@@ -2,20 +2,29 @@
 //! it again.
 //!
 //! ```text
-//! problems   current problems and their impact on viewers
-//! map        which cluster serves which locations, and where queries come from
-//! clusters   clusters and their nodes, with the output of failing checks
-//! explain    the answer that a client gets, with all reasons
-//! events     events, overrides, the latest drill
-//! players    throughput as reported by viewers' players
-//! fleet      the other nameservers, and whether they agree
+//! problems         current problems and their impact on viewers
+//! totals           the numbers of healthy clusters, nodes and nameservers
+//! graphs           graphs and health timelines
+//! clusters         the list of clusters; `traffic` renders their shares, load and failovers
+//! cluster_detail   the view of one cluster (`/?cluster=sin`), with its `nodes` and their `checks`
+//! map              which cluster serves which locations, and where queries come from
+//! explain          the answer that a client gets, with all reasons
+//! events           recent events; `overrides` and `drill` have their own sections
+//! actions          controls that drain nodes and clear overrides
+//! players          throughput as reported by viewers' players
+//! fleet            the other nameservers, and whether they agree
 //! ```
+//! The whole state of a view is in its URL (`params`). Every list has a limit or pages (`list`), so the size
+//! of the document does not grow with the configuration. `health` decides the label of a cluster or node.
+//!
 //! `report` is a separate page, which `steerdns report` prints.
 //!
 //! Each section shows the JSON of a route and links to it. Untrusted text (a node's failure message, a name
 //! that a user typed) is escaped by maud, and [`CSP`] stops the browser from running any script but ours.
 
 mod actions;
+mod checks;
+mod cluster_detail;
 mod clusters;
 mod drill;
 mod events;
@@ -23,12 +32,17 @@ mod explain;
 mod fleet;
 mod format;
 mod graphs;
+mod health;
+mod list;
 mod map;
+mod nodes;
 mod overrides;
 mod params;
 mod players;
 mod problems;
 mod report;
+mod totals;
+mod traffic;
 
 use maud::{DOCTYPE, Markup, html};
 use serde_json::Value;
@@ -38,7 +52,7 @@ pub use self::params::DashboardParams;
 pub use self::players::format_throughput;
 pub use self::report::render_report_html;
 
-use self::format::{format_count, format_duration, time_part};
+use self::format::{format_count, format_duration, render_message, time_part};
 use crate::admin::responses::DrillStatus;
 use steerdns_core::authority::impact::coverage_map::CoverageMap;
 use steerdns_core::observability::alert::git_sync::short_commit_id;
@@ -55,6 +69,9 @@ pub(crate) const SCRIPT: &str =
 /// requests to this listener.
 pub const CSP: &str = "default-src 'none'; style-src 'self'; script-src 'self'; connect-src 'self'; img-src data:; form-action 'self'; \
                           base-uri 'none'; frame-ancestors 'none'";
+
+/// The maximum number of services that a form lists. Others can be typed.
+const MAX_LISTED_SERVICES: usize = 100;
 
 /// The data shown on the dashboard. Each field names the route that it comes from.
 #[derive(Debug)]
@@ -75,10 +92,42 @@ pub struct DashboardData {
     pub timestamp: String,
 }
 
-/// Renders the whole dashboard.
+/// Renders the whole dashboard: the overview, or the detail view of the cluster that the URL names.
 pub fn render_dashboard(data: &DashboardData) -> Markup {
-    let status = &data.status;
-    let services: Vec<&str> = status.services.iter().map(|service| &*service.service).collect();
+    let (status, cluster) = (&data.status, data.params.get("cluster"));
+    let title = problems::tab_title(status);
+    let title = if cluster.is_empty() { title } else { format!("{cluster} · {title}") };
+    let head = html! {
+        link rel="icon" href=(problems::favicon_url(&status.account));
+        script src="page.js" defer {}
+    };
+    let body = html! {
+        a.skip href="#wrong" { "Skip to current problems" }
+        header {
+            div.head { (render_header(status)) }
+            p #fresh data-keep {
+                span.dot aria-hidden="true" {}
+                span #contact role="status" { "Last updated" } " "
+                time datetime=(data.timestamp) { (time_part(&data.timestamp)) " UTC" }
+                " " a #again href="" { "Refresh" }
+            }
+            (actions::render_header_actions(data))
+        }
+        main { @if cluster.is_empty() { (render_overview(data)) } @else { (cluster_detail::render_cluster_detail(data, cluster)) } }
+        (render_attribution())
+    };
+    render_document(&title, &head, &body)
+}
+
+/// Renders a page without scripts in the style of the dashboard. `body` must contain its `main` element.
+fn render_shell(title: &str, body: Markup) -> Markup {
+    // The empty icon stops the browser from requesting /favicon.ico.
+    render_document(title, &html! { link rel="icon" href="data:,"; }, &body)
+}
+
+/// Renders an HTML document with the dashboard's style sheet and icons. `head` holds additional elements for
+/// the document's head.
+fn render_document(title: &str, head: &Markup, body: &Markup) -> Markup {
     html! {
         (DOCTYPE)
         html lang="en" {
@@ -86,48 +135,40 @@ pub fn render_dashboard(data: &DashboardData) -> Markup {
                 meta charset="utf-8";
                 meta name="viewport" content="width=device-width, initial-scale=1";
                 meta name="color-scheme" content="light dark";
-                title { (problems::tab_title(status)) }
-                link rel="icon" href=(problems::favicon_url(&status.account));
-                link rel="stylesheet" href="page.css";
-                script src="page.js" defer {}
+                title { (title) }
+                link rel="stylesheet" href="/page.css";
+                (head)
             }
-            body {
-                a.skip href="#wrong" { "Skip to current problems" }
-                (render_icon_definitions())
-                header {
-                    div.head data-live="head" { (render_header(status)) }
-                    p #fresh {
-                        span.dot aria-hidden="true" {}
-                        span #contact role="status" { "Last updated" } " "
-                        time datetime=(data.timestamp) { (time_part(&data.timestamp)) " UTC" }
-                        " " a #again href="" { "Refresh" }
-                    }
+            body { (render_icon_definitions()) (body) }
+        }
+    }
+}
+
+/// Renders the sections of the dashboard's main view, which covers all clusters.
+fn render_overview(data: &DashboardData) -> Markup {
+    let status = &data.status;
+    let services: Vec<&str> = status.services.iter().map(|service| &*service.service).collect();
+    html! {
+        section #wrong { (problems::render_problems(data)) }
+        (totals::render_totals(data))
+        (graphs::render_graphs(data, None))
+        section #clusters { (clusters::render_clusters(data)) }
+        div.pair #routing {
+            section #map { (map::render_map_section(data, &services)) }
+            section #explain {
+                (explain::render_form(&data.params, &services))
+                div #explained aria-live="polite" { (explain::render_explanation(data.explanation.as_ref(), &data.params)) }
+            }
+        }
+        @if let Some(fleet) = status.parse_fleet() { section #fleet { (fleet::render_fleet(&fleet)) } }
+        div.pair #activity {
+            section #events { (events::render_events(data, None)) }
+            div.stack {
+                section #overrides { (overrides::render_overrides(data, None)) }
+                section #drill { (drill::render_drill(data.drill.as_ref())) }
+                @if let Some(players) = status.players.as_ref().filter(|players| !players.is_empty()) {
+                    section #players { (players::render_players(players)) }
                 }
-                main {
-                    section #wrong data-live="wrong" { (problems::render_problems(status, data.map.as_ref().ok())) }
-                    div.column {
-                        section #map data-live="map" { (map::render_map_section(data, &services)) }
-                        section #clusters data-live="clusters" { (clusters::render_clusters(status, data.map.as_ref().ok())) }
-                    }
-                    div.column {
-                        section #explain {
-                            (explain::render_form(&data.params, &services))
-                            div data-live="explained" aria-live="polite" { (explain::render_explanation(data.explanation.as_ref(), &data.params)) }
-                        }
-                        section #events data-live="events" { (events::render_events(data, None)) }
-                        section #overrides data-live="overrides" { (overrides::render_overrides(&status.overrides)) }
-                        section #drill data-live="drill" { (drill::render_drill(data.drill.as_ref())) }
-                        // Rendered even without reports, because `page.js` only refreshes sections that
-                        // already exist.
-                        section #players data-live="players" {
-                            @if let Some(players) = status.players.as_ref().filter(|players| !players.is_empty()) { (players::render_players(players)) }
-                        }
-                        @if let Some(fleet) = status.parse_fleet() {
-                            section #fleet data-live="fleet" { (fleet::render_fleet(&fleet)) }
-                        }
-                    }
-                }
-                (render_attribution())
             }
         }
     }
@@ -187,5 +228,5 @@ fn render_state(state: &str, label: &str) -> Markup {
 /// Renders a section heading with a link to `json_url`, the route that serves the section's data. An empty
 /// URL omits the link.
 fn render_heading(title: &str, json_url: &str) -> Markup {
-    html! { h2 { (title) @if !json_url.is_empty() { " " a.twin href=(json_url) title="View this data as JSON" { "JSON" } } } }
+    html! { h2 { (render_message(title)) @if !json_url.is_empty() { " " a.twin href=(json_url) title="View this data as JSON" { "JSON" } } } }
 }

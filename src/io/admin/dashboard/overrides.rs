@@ -2,35 +2,57 @@
 
 use maud::{Markup, html};
 
-use super::format::{format_duration, render_command};
-use super::render_heading;
+use super::format::{format_duration, render_command, render_message};
+use super::list::{ListPage, OptionalColumn};
+use super::{DashboardData, actions, render_heading};
 use steerdns_core::observability::alert::message::humanize_rfc3339;
-use steerdns_core::observability::status::OverrideStatus;
+use steerdns_core::observability::status::{ClusterStatus, OverrideStatus};
 
-/// Renders the dashboard's table of the overrides (drain, down or up) that operators set on nodes at run
-/// time.
-pub(super) fn render_overrides(overrides: &[OverrideStatus]) -> Markup {
+/// The number of overrides on one page.
+const OVERRIDES_PER_PAGE: usize = 10;
+
+/// Renders one page of the overrides (drain, down or up) that operators set on nodes at run time: all of
+/// them, or those that apply to nodes of `cluster`.
+pub(super) fn render_overrides(data: &DashboardData, cluster: Option<&ClusterStatus>) -> Markup {
+    let mut entries: Vec<&OverrideStatus> = data.status.overrides.iter().collect();
+    if let Some(cluster) = cluster {
+        let prefix = format!("{}/", cluster.cluster);
+        entries.retain(|entry| entry.nodes.iter().any(|node| node.starts_with(&prefix)));
+    }
+    let page = ListPage::new(&entries, &data.params, "overrides", OVERRIDES_PER_PAGE);
+    let controls = page.items.iter().map(|entry| actions::render_override_actions(data, entry));
+    let controls = OptionalColumn::new("Actions", "actions", controls);
     html! {
         (render_heading("Overrides", "/overrides"))
-        @if overrides.is_empty() {
-            p.quiet { "No overrides. To remove a node from rotation, run " (render_command("steerdns drain sin/sin-1 --for 30m --reason 'new kernel'")) }
+        @if entries.is_empty() {
+            p.quiet { "No overrides. To remove a node from rotation, run " (render_command("steerdns drain CLUSTER/NODE --for 30m --reason 'new kernel'")) }
         } @else {
-            div.wide { table {
-                thead { tr { th scope="col" { "Target" } th scope="col" { "Action" } th scope="col" { "Reason" } th scope="col" { "Expires" } th scope="col" { "Progress" } } }
-                tbody {
-                    @for entry in overrides {
-                        tr {
-                            th scope="row" { (entry.target) }
-                            td { (entry.verdict)
-                                @if let Some(start_time) = entry.begins.as_ref().filter(|_| entry.begins_in_s.is_some()) { " " span.small { "starts " (humanize_rfc3339(start_time)) } } }
-                            td { (entry.why) " " span.small { "by " (entry.who) ", " (format_duration(entry.age_s)) " ago" }
-                                @if !entry.is_persisted { " " span.small { "Not saved to disk yet; a restart would lose this override." } } }
-                            td { @if let Some(remaining_secs) = entry.ends_in_s { "in " (format_duration(remaining_secs)) } @else { "never" } }
-                            td { @if let Some(progress) = &entry.progress { (progress.describe(format_duration)) } }
-                        }
-                    }
+            table.rows {
+                thead { tr { th scope="col" { "Target" } th scope="col" { "Override" } (controls.render_header()) } }
+                @for (index, entry) in page.items.iter().enumerate() {
+                    tbody id={ "override-" (entry.target) "-" (entry.begins.as_deref().unwrap_or_default()) } { tr {
+                        th scope="row" { (entry.target) }
+                        td.checks { (render_description(entry)) }
+                        (controls.render_cell(index))
+                    } }
                 }
-            } }
+            }
         }
+        (page.render_links(&data.params, "overrides", "overrides"))
+    }
+}
+
+/// Renders what an override does, who set it and why, when it starts and expires, and what remains before its
+/// nodes can be stopped.
+fn render_description(entry: &OverrideStatus) -> Markup {
+    html! {
+        p { b { (entry.verdict) } ": " (render_message(&entry.why)) }
+        p.small {
+            "Set by " (entry.who) " " (format_duration(entry.age_s)) " ago"
+            @if let Some(start_time) = entry.begins.as_ref().filter(|_| entry.begins_in_s.is_some()) { " · starts " (humanize_rfc3339(start_time)) }
+            @if let Some(remaining_secs) = entry.ends_in_s { " · expires in " (format_duration(remaining_secs)) } @else { " · never expires" }
+        }
+        @if let Some(progress) = &entry.progress { p.small { (render_message(&progress.describe(format_duration))) } }
+        @if !entry.is_persisted { p.small { "Not saved to disk yet; a restart would lose this override." } }
     }
 }

@@ -1,12 +1,13 @@
 // Fetches the dashboard every 5 s and after events, and patches what changed. Without this script, operators reload manually.
 "use strict";
 
-const VISIBLE_MS = 5000, HIDDEN_MS = 60000, TIMEOUT_MS = 10000;
+const VISIBLE_MS = 5000, HIDDEN_MS = 60000, TIMEOUT_MS = 10000, TYPING_MS = 250, EVENT_MS = 1000;
 // The page URL without credentials, since browsers refuse to fetch URLs that contain them.
 const pageUrl = location.origin + location.pathname;
 // The `open` state that the server last sent for each <details>.
 const serverOpen = new WeakMap();
-let busy = false, pending = false, timer;
+// `request` controls the refresh in progress. `shownSearch` is the query string of the view on the screen.
+let request, pending = false, timer, shownSearch = location.search, submittedForm;
 
 // Records the server's state of each <details> before the user can toggle it.
 function recordOpen(part) {
@@ -17,7 +18,7 @@ function recordOpen(part) {
 
 const importFresh = (fresh) => recordOpen(document.importNode(fresh, true));
 
-// Patches `old` in place to match `fresh`, preserving focus, input and expanded details.
+// Patches `old` in place to match `fresh`, preserving input, expanded details and elements marked `data-keep`.
 function patch(old, fresh) {
   if (old.nodeType !== fresh.nodeType || old.nodeName !== fresh.nodeName || old.id !== fresh.id) {
     old.replaceWith(importFresh(fresh));
@@ -27,6 +28,7 @@ function patch(old, fresh) {
     if (old.data !== fresh.data) old.data = fresh.data;
     return;
   }
+  if (old.hasAttribute("data-keep")) return;
   // The user's toggle persists until the server's state changes.
   const keepOpen = old.nodeName === "DETAILS" && serverOpen.get(old) === fresh.hasAttribute("open");
   if (old.nodeName === "DETAILS") serverOpen.set(old, fresh.hasAttribute("open"));
@@ -66,61 +68,125 @@ function showStatus(state) {
   document.getElementById("contact").textContent = state === "live" ? "Live, updated" : "Disconnected. Last updated";
 }
 
+// Replaces the content of the dashboard with that of `page`, a newer copy.
+function showPage(page, isFull) {
+  const focused = document.activeElement;
+  document.getElementById("explained")?.toggleAttribute("data-keep", !isFull);
+  for (const part of ["header", "main", "#fresh time"]) patch(document.querySelector(part), page.querySelector(part));
+  // Moving a row, such as when its cluster fails, takes the focus away from it.
+  if (focused?.isConnected && focused !== document.activeElement) focused.focus({ preventScroll: true });
+  document.title = page.title;
+  document.querySelector("link[rel=icon]").href = page.querySelector("link[rel=icon]").getAttribute("href");
+}
+
+// Resets each form in which a link or the Back button changed a value. The user may still be typing in the submitted form.
+function syncForms() {
+  const [before, after] = [shownSearch, location.search].map((search) => new URLSearchParams(search));
+  const isStale = ({ type, name }) => type !== "hidden" && before.get(name) !== after.get(name);
+  for (const form of document.forms) {
+    if (form !== submittedForm && isViewForm(form) && [...form.elements].some(isStale)) form.reset();
+  }
+  shownSearch = location.search;
+}
+
 // `isFull` includes the query explanation. Periodic refreshes skip it, since the server may have to read its databases.
 async function refresh(isFull) {
-  if (busy) {
+  if (request) {
     pending ||= isFull;
     return;
   }
-  busy = true;
+  const current = request = new AbortController();
   clearTimeout(timer);
+  isFull ||= shownSearch !== location.search;
+  const timeout = setTimeout(() => current.abort(), TIMEOUT_MS);
   try {
     const params = new URLSearchParams(location.search);
-    if (!isFull) params.delete("name");
-    const response = await fetch(`${pageUrl}?${params}`, { cache: "no-store", signal: AbortSignal.timeout(TIMEOUT_MS) });
+    if (!isFull) params.set("periodic", "");
+    const response = await fetch(`${pageUrl}?${params}`, { cache: "no-store", signal: current.signal });
     if (!response.ok) throw new Error(response.status);
-    const page = new DOMParser().parseFromString(await response.text(), "text/html");
-    for (const part of document.querySelectorAll("[data-live]")) {
-      const fresh = page.querySelector(`[data-live="${part.dataset.live}"]`);
-      if (fresh && (isFull || part.dataset.live !== "explained")) patch(part, fresh);
-    }
-    patch(document.querySelector("#fresh time"), page.querySelector("#fresh time"));
-    document.title = page.title;
-    document.querySelector("link[rel=icon]").href = page.querySelector("link[rel=icon]").getAttribute("href");
+    const text = await response.text();
+    if (request !== current) return;
+    showPage(new DOMParser().parseFromString(text, "text/html"), isFull);
+    syncForms();
     showStatus("live");
+    document.dispatchEvent(new Event("dashboard:refreshed"));
   } catch {
+    if (request !== current) return;
     showStatus("lost");
+  } finally {
+    clearTimeout(timeout);
   }
-  busy = false;
+  request = undefined;
   timer = setTimeout(refresh, pending ? 0 : document.hidden ? HIDDEN_MS : VISIBLE_MS, pending);
   pending = false;
 }
 
+// Shows the view in the address bar, canceling a refresh of the previous view. `form` is the form that selected it, if any.
+function showLocation(form) {
+  submittedForm = form;
+  request?.abort();
+  request = undefined;
+  return refresh(true);
+}
+
+// Shows the view at `url` without a page load. `method` is the History API method that records it.
+function navigate(url, method = "pushState", form = undefined) {
+  const { search } = new URL(url, pageUrl);
+  if (search !== location.search) history[method](null, "", search || location.pathname);
+  return showLocation(form);
+}
+
+// Returns whether a form only selects a view, unlike a form that changes something.
+function isViewForm(form) {
+  return form.getAttribute("method") === "get" && new URL(form.getAttribute("action") ?? "", pageUrl).pathname === "/";
+}
+
+// Shows the view that a form selects, as submitting it without JavaScript would, but without empty values in the URL.
+function submitView(form, method, submitter) {
+  const values = [...new FormData(form, submitter)].filter(([, value]) => value !== "");
+  return navigate(`?${new URLSearchParams(values)}`, method, form);
+}
+
+// The interface for the other parts of this script.
+const dashboard = { refresh: () => refresh(true), navigate: (url) => navigate(url) };
+
 // Events trigger a refresh; a burst triggers only one.
 let debounce;
 new EventSource(`${pageUrl}events?last=0`).onmessage = () => {
-  debounce ??= setTimeout(() => { debounce = undefined; refresh(true); }, 250);
+  debounce ??= setTimeout(() => { debounce = undefined; refresh(true); }, EVENT_MS);
 };
 
+// A search runs when the user pauses, and adds one entry to the browser's history however often that happens.
+let typing;
+document.addEventListener("input", ({ target }) => {
+  if (target.type !== "search" || !target.form || !isViewForm(target.form)) return;
+  clearTimeout(typing);
+  typing = setTimeout(() => {
+    const hasSearch = new URLSearchParams(location.search).has(target.name);
+    submitView(target.form, hasSearch ? "replaceState" : "pushState");
+  }, TYPING_MS);
+});
 document.addEventListener("submit", (event) => {
+  if (event.defaultPrevented || !isViewForm(event.target)) return;
   event.preventDefault();
-  const params = new URLSearchParams(location.search);
-  for (const [key, value] of new FormData(event.target)) params.set(key, value);
-  history.pushState(null, "", `?${params}`);
-  refresh(true);
+  clearTimeout(typing);
+  submitView(event.target, "pushState", event.submitter);
 });
-document.addEventListener("change", (event) => {
-  if (event.target.name === "map") event.target.form.requestSubmit();
+document.addEventListener("change", ({ target }) => {
+  if (target.matches("select[data-submit]")) target.form.requestSubmit();
 });
-// A link to a cluster opens its <details>.
-function openLinked() {
-  const target = document.getElementById(location.hash.slice(1));
-  if (target?.nodeName === "DETAILS") target.open = true;
-}
-addEventListener("hashchange", openLinked);
+document.addEventListener("click", async (event) => {
+  const link = event.target.closest("a[data-view][href]");
+  if (!link || event.ctrlKey || event.metaKey || event.shiftKey || event.altKey) return;
+  event.preventDefault();
+  const section = new URL(link.href).hash.slice(1);
+  await navigate(link.href);
+  // Scroll only if the section's start is not on the screen.
+  const { top } = document.getElementById(section)?.getBoundingClientRect() ?? { top: 0 };
+  if (top < 0 || top > innerHeight / 2) document.getElementById(section).scrollIntoView();
+});
 document.addEventListener("visibilitychange", () => document.hidden || refresh(true));
-addEventListener("popstate", () => refresh(true));
+addEventListener("popstate", () => showLocation());
 recordOpen(document);
-openLinked();
 showStatus("live");
 timer = setTimeout(refresh, VISIBLE_MS, false);

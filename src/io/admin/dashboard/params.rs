@@ -8,7 +8,7 @@ use maud::{Markup, html};
 use crate::admin::requests::MapRequest;
 
 /// The query parameters that select a view. Links and forms preserve these, and drop all others.
-const VIEW_KEYS: [&str; 13] = [
+const VIEW_KEYS: &[&str] = &[
     // The cluster whose detail view is shown.
     "cluster",
     // The search text, filters, order and page of the list of clusters or nodes.
@@ -17,7 +17,8 @@ const VIEW_KEYS: [&str; 13] = [
     "region",
     "sort",
     "page",
-    // The page of the list of problems, and of overrides.
+    // The search text and page of the list of problems, and the page of the list of overrides.
+    "problem",
     "problems",
     "overrides",
     // The service and record type on the map, such as `play.live.example.com. A`.
@@ -50,7 +51,7 @@ impl DashboardParams {
         for (key, value) in form_urlencoded::parse(query.as_bytes()) {
             params.is_periodic |= key == "periodic";
             let value: String = value.trim().chars().take(MAX_VALUE_CHARS).collect();
-            if let Some(key) = VIEW_KEYS.into_iter().find(|known| key == *known && !value.is_empty()) {
+            if let Some(key) = VIEW_KEYS.iter().copied().find(|known| key == *known && !value.is_empty()) {
                 params.values.entry(key).or_insert(value);
             }
         }
@@ -66,7 +67,7 @@ impl DashboardParams {
     /// empty value removes its parameter.
     pub(crate) fn url_with(&self, changes: &[(&str, &str)]) -> String {
         let mut query = form_urlencoded::Serializer::new(String::new());
-        for key in VIEW_KEYS {
+        for &key in VIEW_KEYS {
             let change = changes.iter().find(|(changed, _)| *changed == key);
             let value = change.map_or(self.get(key), |(_, value)| *value);
             if !value.is_empty() {

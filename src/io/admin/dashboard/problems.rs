@@ -2,13 +2,19 @@
 
 use maud::{Markup, html};
 
-use super::format::{date_part, format_percent, time_part};
-use super::{render_heading, render_state};
+use super::format::{date_part, format_count, format_percent, render_message, strip_trailing_dot, time_part};
+use super::list::{ListPage, SearchTerms, render_search_field};
+use super::{DashboardData, DashboardParams, render_heading, render_state};
 use steerdns_core::authority::impact::coverage_map::CoverageMap;
 use steerdns_core::observability::alert::condition::{AlertLabel, AlertSeverity};
 use steerdns_core::observability::alert::manager::AlertStage;
 use steerdns_core::observability::alert::summary::{ActiveProblem, ProblemSummary};
-use steerdns_core::observability::status::ServerStatus;
+use steerdns_core::observability::status::{ClusterStatus, ServerStatus};
+
+/// The number of problems on one page. More would push the graphs and clusters off the screen.
+const PROBLEMS_PER_PAGE: usize = 5;
+/// The maximum number of further alerts that are listed for one problem, such as for its other addresses.
+const MAX_RELATED_ALERTS: usize = 10;
 
 /// Returns the browser tab's title. It includes the server's name because several dashboards may be open.
 pub(super) fn tab_title(status: &ServerStatus) -> String {
@@ -32,37 +38,70 @@ pub(super) fn favicon_url(summary: &ProblemSummary) -> &'static str {
     }
 }
 
-/// Renders the dashboard's summary of the server's health: a headline, all current problems, and the resolved
-/// alerts whose resolution notification has not been sent yet. `map`, if given, adds the share of clients
-/// affected.
-pub(super) fn render_problems(status: &ServerStatus, map: Option<&CoverageMap>) -> Markup {
-    let summary = &status.account;
+/// Renders the dashboard's summary of the server's health: a headline, the impact on clients, and the current
+/// problems.
+pub(super) fn render_problems(data: &DashboardData) -> Markup {
+    let (status, summary) = (&data.status, &data.status.account);
     let has_problems = summary.problem_count() > 0;
     let (title, viewers) = match &*summary.headline {
         "" => (&summary.viewers, ""),
         _ => (&summary.headline, &*summary.viewers),
     };
-    let resolving: Vec<&ActiveProblem> =
-        status.alerts.iter().filter(|alert| alert.stage == AlertStage::Ending).collect();
     html! {
         div.verdict.well[!has_problems && !status.warming].ill[has_problems] {
             (render_heading(title, "/status"))
-            @if !viewers.is_empty() { p { (viewers) "." } }
-            @if let Some(line) = status.describe_unreadiness() { p.refused { (line) "." } }
-            @if let Some(map) = map { (render_client_impact(map, has_problems && summary.are_viewers_served())) }
+            @if !viewers.is_empty() { p { (render_message(viewers)) "." } }
+            @if let Some(line) = status.describe_unreadiness() { p.refused { (render_message(&line)) "." } }
+            @if let Ok(map) = &data.map { (render_client_impact(map, has_problems && summary.are_viewers_served())) }
         }
-        @if !summary.problems.is_empty() { ol.things { @for problem in &summary.problems { li id=(element_id(problem)) { (render_problem(problem)) } } } }
-        @if !resolving.is_empty() { h3.quiet { "Resolved" } ol.things { @for problem in resolving { li id=(element_id(problem)) { (render_problem(problem)) } } } }
+        (render_problem_list(data, None))
     }
 }
 
-/// Renders the share of clients that get no answer or get nodes that are down, for the service that the world
-/// map `map` shows. If there are none, `confirm_healthy` adds a line that says so.
-fn render_client_impact(map: &CoverageMap, confirm_healthy: bool) -> Markup {
-    let service = format!("{} {}", super::format::strip_trailing_dot(&map.service), map.family);
+/// Renders one page of the current problems, most severe first, followed by the resolved alerts whose
+/// notification has not been sent yet. Lists only those of `cluster`, if given. A list that needs more than
+/// one page gets a search field.
+pub(super) fn render_problem_list(data: &DashboardData, cluster: Option<&ClusterStatus>) -> Markup {
+    let (status, params) = (&data.status, &data.params);
+    let resolved = status.alerts.iter().filter(|alert| alert.stage == AlertStage::Ending);
+    let mut problems: Vec<&ActiveProblem> = status.account.problems.iter().chain(resolved).collect();
+    if let Some(cluster) = cluster {
+        problems.retain(|problem| *problem.label(AlertLabel::Cluster) == *cluster.cluster);
+    }
+    let (total, search) = (problems.len(), SearchTerms::parse(params.get("problem")));
+    problems.retain(|problem| {
+        let region = problem.region.as_deref().unwrap_or_default();
+        let fields = [problem.summary.as_str(), &*problem.alert, severity_badge(problem).1, region];
+        search.matches(fields.into_iter().chain(problem.more.iter().map(String::as_str)))
+    });
+    let page = ListPage::new(&problems, params, "problems", PROBLEMS_PER_PAGE);
+    let (active, resolved) =
+        page.items.split_at(page.items.partition_point(|problem| problem.stage != AlertStage::Ending));
+    let render_items = |items: &[&ActiveProblem]| {
+        html! { ol.things { @for problem in items { li id=(element_id(problem)) { (render_problem(problem, params)) } } } }
+    };
     html! {
-        @if map.unanswered > 0.0 { p.refused { (format_percent(map.unanswered)) " of clients for " (service) " get no answer." } }
-        @if map.dead > 0.0 { p.refused { (format_percent(map.dead)) " of clients for " (service) " are sent to nodes that are down." } }
+        @if total > PROBLEMS_PER_PAGE || !params.get("problem").is_empty() {
+            form.filters #problem-search method="get" action="/#wrong" role="search" aria-label="Problems" {
+                (render_search_field(params, "problem", "Search problems", "Severity, alert, region or any text"))
+                button.secondary { "Search" }
+                (params.render_hidden_fields(&["problem", "problems"]))
+                p.small role="status" { @if problems.len() < total { (problems.len()) " of " (format_count(total as u64, "problem", "problems")) "." } }
+            }
+        }
+        @if !active.is_empty() { (render_items(active)) }
+        @if !resolved.is_empty() { h3.quiet { "Resolved" } (render_items(resolved)) }
+        (page.render_links(params, "problems", "wrong"))
+    }
+}
+
+/// Renders the share of address space that gets no answer or gets nodes that are down, for the service that
+/// the world map `map` shows. If there is none, `confirm_healthy` adds a line that says so.
+fn render_client_impact(map: &CoverageMap, confirm_healthy: bool) -> Markup {
+    let service = format!("{} {}", strip_trailing_dot(&map.service), map.family);
+    html! {
+        @if map.unanswered > 0.0 { p.refused { "Clients in " (format_percent(map.unanswered)) " of the address space get no answer for " (service) "." } }
+        @if map.dead > 0.0 { p.refused { "Clients in " (format_percent(map.dead)) " of the address space are sent to nodes that are down for " (service) "." } }
         @if confirm_healthy && map.unanswered + map.dead == 0.0 { p { "All clients for " (service) " are sent to healthy nodes." } }
     }
 }
@@ -75,31 +114,37 @@ fn element_id(problem: &ActiveProblem) -> String {
         .join("-")
 }
 
-/// Renders a dashboard entry for one problem that the server has detected, with its alert severity, start
-/// time and impact on clients.
-fn render_problem(problem: &ActiveProblem) -> Markup {
-    let is_resolved = problem.stage == AlertStage::Ending;
-    let (icon, label) = match problem.severity {
-        _ if is_resolved => ("up", "resolved"),
+/// Returns the icon name and the label for a problem's severity, or for `resolved` if it has ended.
+fn severity_badge(problem: &ActiveProblem) -> (&'static str, &'static str) {
+    match problem.severity {
+        _ if problem.stage == AlertStage::Ending => ("up", "resolved"),
         AlertSeverity::Critical => ("down", "critical"),
         AlertSeverity::Warning => ("partly", "warning"),
         AlertSeverity::Info => ("unknown", "info"),
-    };
+    }
+}
+
+/// Renders a dashboard entry for one problem that the server has detected, with its alert severity, start
+/// time and impact on clients.
+fn render_problem(problem: &ActiveProblem, params: &DashboardParams) -> Markup {
+    let is_resolved = problem.stage == AlertStage::Ending;
+    let (icon, label) = severity_badge(problem);
     let cluster = problem.label(AlertLabel::Cluster);
     html! {
         (render_state(icon, label))
         div {
-            p { (problem.summary) }
+            p { (render_message(&problem.summary)) }
             p.small {
                 "Since " time datetime=(problem.since) title=(date_part(&problem.since)) { (time_part(&problem.since)) " UTC" }
                 @if is_resolved { " · resolved, notification pending" } @else { " · clients " (problem.viewers.description()) }
                 @if problem.stage == AlertStage::Pending { " · alert pending" }
-                @if !cluster.is_empty() { " · " a href={ "#cluster-" (cluster) } { "view nodes in " (cluster) } }
+                @if !["", params.get("cluster")].contains(&cluster) { " · " a href=(params.cluster_url(cluster)) { "view nodes in " (cluster) } }
             }
             @if !problem.more.is_empty() {
                 details {
                     summary { "and " (problem.more.len()) " more" }
-                    ul { @for other in &problem.more { li { (other) } } }
+                    ul { @for other in problem.more.iter().take(MAX_RELATED_ALERTS) { li { (render_message(other)) } } }
+                    @if problem.more.len() > MAX_RELATED_ALERTS { p.small { "See the JSON for the complete list." } }
                 }
             }
         }

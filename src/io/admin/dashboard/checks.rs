@@ -1,0 +1,76 @@
+//! Renders the health check results of one node.
+
+use maud::{Markup, html};
+
+use super::format::{format_duration, render_message};
+use steerdns_core::health::verdict::PARTIAL_LAYER;
+use steerdns_core::observability::alert::display_state::DisplayState;
+use steerdns_core::observability::status::{TargetStatus, format_client_count};
+
+/// Returns the distinct values of `field` across the health check results in `targets`, in order of first
+/// appearance.
+pub(super) fn distinct_values<'t>(
+    targets: &[&'t TargetStatus],
+    field: impl Fn(&'t TargetStatus) -> &'t str,
+) -> Vec<&'t str> {
+    let mut values: Vec<&str> = Vec::new();
+    for value in targets.iter().map(|target| field(target)) {
+        if !values.contains(&value) {
+            values.push(value);
+        }
+    }
+    values
+}
+
+/// Returns the health check results in `targets` (one per node address and check) that are not up or report a
+/// failure. Groups them by state, cause, and whether they are held down for flapping.
+fn group_by_problem<'t>(targets: &[&'t TargetStatus]) -> Vec<Vec<&'t TargetStatus>> {
+    let mut groups: Vec<Vec<&TargetStatus>> = Vec::new();
+    let problem =
+        |target: &'t TargetStatus| (target.display_state(), &target.cause, target.held_down_for_s.is_some());
+    for target in targets.iter().filter(|target| target.verdict != DisplayState::Up || target.cause.is_some())
+    {
+        match groups.iter_mut().find(|group| problem(group[0]) == problem(target)) {
+            Some(group) => group.push(target),
+            None => groups.push(vec![target]),
+        }
+    }
+    groups
+}
+
+/// Returns whether a node address stays in DNS answers although its health check is flapping or partially
+/// failing.
+fn is_in_rotation_despite_failures(target: &TargetStatus) -> bool {
+    let fails_partly = target.cause.as_ref().is_some_and(|cause| cause.starts_with(PARTIAL_LAYER));
+    (target.held_down_for_s.is_some() || fails_partly) && target.counts_as != DisplayState::Down
+}
+
+/// Renders a node's health check failures, overrides and warnings for the dashboard. `targets` has one status
+/// for each combination of the node's addresses and health checks.
+pub(super) fn render_check_results(targets: &[&TargetStatus]) -> Markup {
+    let (problems, address_count) =
+        (group_by_problem(targets), distinct_values(targets, |target| &target.address).len());
+    let healthy_secs = targets.iter().map(|target| target.age_s).min().unwrap_or(0);
+    let expiring = targets.iter().filter(|target| target.certificate_ends_soon == Some(true));
+    html! {
+        ul.said {
+            @for group in &problems {
+                @let target = group[0];
+                li {
+                    b { (distinct_values(group, |target| &target.check).join(" and ")) }
+                    @let failing = distinct_values(group, |target| &target.address);
+                    @if failing.len() < address_count { @for address in failing { " " code { (address) } } }
+                    ": " (target.display_state().display_name()) " for " (format_duration(target.age_s))
+                    @if let Some(cause) = &target.cause { ", " q { (render_message(cause)) } }
+                    @if let Some(remaining_secs) = target.held_down_for_s { ", flapping (hold-down ends in " (format_duration(remaining_secs)) ")" }
+                    @if is_in_rotation_despite_failures(target) { "; kept in rotation because too few other nodes are up" }
+                }
+            }
+            @if problems.is_empty() { li.quiet { "Passing for " (format_duration(healthy_secs)) } }
+            @if let Some(pinned) = targets.iter().find_map(|target| target.active_override.as_ref()) { li { "Override " b { (pinned.verdict) } ": " (render_message(&pinned.why)) } }
+            @if let Some(clients) = targets.iter().filter_map(|target| target.clients).max() { li { (format_client_count(clients)) } }
+            @if let Some(warning) = targets.iter().find_map(|target| target.warning.as_ref()) { li { "Warning: " q { (render_message(warning)) } } }
+            @if let Some(days) = expiring.filter_map(|target| target.certificate_days_left).min() { li { "Certificate expires in " (days) @if days == 1 { " day" } @else { " days" } } }
+        }
+    }
+}

@@ -1,0 +1,88 @@
+//! Renders the detail view of one cluster: its state, traffic, problems, graphs, nodes, events and overrides.
+
+use maud::{Markup, html};
+
+use super::clusters::render_unused_reason;
+use super::format::{format_count, format_percent, render_message};
+use super::health::{ClusterUtilization, HealthBadge};
+use super::traffic::{describe_share_basis, render_failover, render_load, render_share};
+use super::{DashboardData, actions, events, graphs, nodes, overrides, problems};
+use steerdns_core::observability::status::ClusterStatus;
+
+/// The maximum number of clusters that are named as sources of a cluster's additional traffic.
+const MAX_NAMED_SOURCES: usize = 10;
+
+/// Renders the content of the dashboard for the cluster named `name`, or an error if there is none, which
+/// happens when a reload removes a cluster.
+pub(super) fn render_cluster_detail(data: &DashboardData, name: &str) -> Markup {
+    let summary = &data.status.account;
+    html! {
+        nav.trail #trail aria-label="Breadcrumb" {
+            a href=(data.params.cluster_url("")) { "← Overview" }
+            span.refused[summary.problem_count() > 0] { (render_message(&summary.one_line_summary())) }
+        }
+        @if let Some(cluster) = data.status.clusters.iter().find(|cluster| *cluster.cluster == *name) {
+            section #wrong {
+                div.title {
+                    h2 { "Cluster " (cluster.cluster) }
+                    (HealthBadge::from_cluster(cluster).to_markup())
+                    div.actions { (actions::render_cluster_actions(data, cluster)) }
+                }
+                (render_facts(data, cluster))
+                (problems::render_problem_list(data, Some(cluster)))
+            }
+            (graphs::render_graphs(data, Some(cluster)))
+            section #nodes { (nodes::render_nodes(data, cluster)) }
+            div.pair #activity {
+                section #events { (events::render_events(data, Some(cluster))) }
+                section #overrides { (overrides::render_overrides(data, Some(cluster))) }
+            }
+        } @else {
+            section #wrong {
+                h2 { "Cluster not found" }
+                p { "The active configuration has no cluster named " code { (name) } "." }
+            }
+        }
+    }
+}
+
+/// Renders a cluster's region, node count, share of traffic and load, and the traffic that it lost to or
+/// took over from other clusters.
+fn render_facts(data: &DashboardData, cluster: &ClusterStatus) -> Markup {
+    let (params, count) = (&data.params, cluster.count_nodes());
+    let mut sources = Vec::new();
+    for source in &data.status.clusters {
+        let Some(failover) = &source.failover else { continue };
+        let destination = failover.to.iter().find(|destination| destination.cluster == cluster.cluster);
+        sources
+            .extend(destination.map(|destination| (&source.cluster, destination.fraction, failover.to_of)));
+    }
+    html! {
+        dl {
+            @if let Some(region) = &cluster.region { dt { "Region" } dd { (region) } }
+            dt { "Nodes up" }
+            dd {
+                (count.up) " of " (format_count(count.total as u64, "node", "nodes"))
+                @if !count.other_states.is_empty() { " (" (count.other_states) ")" }
+            }
+            dt { "Share" }
+            dd {
+                (render_share(cluster))
+                @if cluster.failover.is_none() { p.small { (describe_share_basis(&data.status)) } }
+                @if let Some(reason) = render_unused_reason(data, cluster) { p { (reason) } }
+            }
+            @if let Some(utilization) = ClusterUtilization::from_cluster(cluster) { dt { "Load" } dd { (render_load(utilization)) } }
+            @if let Some(failover) = &cluster.failover { dt { "Failover" } dd { (render_failover(failover, failover.to.len(), params)) } }
+            @if !sources.is_empty() {
+                dt { "Took over from" }
+                dd {
+                    @for (index, (source, fraction, basis)) in sources.iter().take(MAX_NAMED_SOURCES).enumerate() {
+                        @if index > 0 { ", " }
+                        a href=(params.cluster_url(source)) { (source) } " (" (format_percent(*fraction)) " of its " (basis.label()) ")"
+                    }
+                    @if sources.len() > MAX_NAMED_SOURCES { " and others" }
+                }
+            }
+        }
+    }
+}

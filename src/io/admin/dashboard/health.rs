@@ -1,0 +1,152 @@
+//! Decides how the dashboard labels, sorts and filters a cluster or node, from its health and its load.
+
+use maud::Markup;
+
+use super::format::format_percent;
+use super::render_state;
+use steerdns_core::observability::alert::display_state::DisplayState;
+use steerdns_core::observability::status::ClusterStatus;
+
+/// The lowest utilization that is displayed as more than 100%. Load balancing may fill a cluster exactly.
+const OVERLOAD_UTILIZATION: f64 = 1.005;
+
+/// A group of states by which clusters and nodes are counted and filtered. The most urgent sorts first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum HealthCategory {
+    /// Out of rotation because health checks fail.
+    Down,
+    /// Partially down, suspect, or healthy but not back in rotation.
+    Degraded,
+    /// Healthy, but with more load than capacity.
+    Overloaded,
+    /// Partially or completely removed from rotation on purpose.
+    Drained,
+    /// Without a health check result yet.
+    Pending,
+    /// In rotation.
+    Healthy,
+    /// Not used by any service.
+    Unused,
+}
+
+impl HealthCategory {
+    /// All categories, with their values in the `state` query parameter, which are also their labels.
+    pub(super) const ALL: [(HealthCategory, &str); 7] = [
+        (HealthCategory::Down, "down"),
+        (HealthCategory::Degraded, "degraded"),
+        (HealthCategory::Overloaded, "overloaded"),
+        (HealthCategory::Drained, "drained"),
+        (HealthCategory::Pending, "pending"),
+        (HealthCategory::Healthy, "healthy"),
+        (HealthCategory::Unused, "unused"),
+    ];
+
+    /// Returns whether an operator should look at a cluster or node in this category.
+    pub(super) fn needs_attention(self) -> bool {
+        self <= HealthCategory::Overloaded
+    }
+}
+
+/// The state of a cluster or node as the dashboard shows it.
+#[derive(Clone, Copy)]
+pub(super) struct HealthBadge {
+    pub(super) category: HealthCategory,
+    /// The name of the icon, which is also the CSS class that sets the color.
+    pub(super) icon: &'static str,
+    pub(super) label: &'static str,
+}
+
+impl HealthBadge {
+    /// Returns the badge for a health state. If the state is `up` but `utilization` exceeds the capacity, the
+    /// badge says so instead.
+    pub(super) fn new(state: DisplayState, utilization: Option<ClusterUtilization>) -> HealthBadge {
+        let overload_label = match utilization.filter(|utilization| utilization.is_overloaded()) {
+            Some(ClusterUtilization::Reported(_)) => Some("overloaded"),
+            Some(_) => Some("may be overloaded"),
+            None => None,
+        };
+        if let (DisplayState::Up, Some(label)) = (state, overload_label) {
+            return HealthBadge { category: HealthCategory::Overloaded, icon: "doubt", label };
+        }
+        let (category, icon) = match state {
+            DisplayState::Up => (HealthCategory::Healthy, "up"),
+            DisplayState::HeldUp | DisplayState::PartlyDown => (HealthCategory::Degraded, "partly"),
+            DisplayState::Suspect => (HealthCategory::Degraded, "doubt"),
+            DisplayState::Down => (HealthCategory::Down, "down"),
+            DisplayState::PartlyOut => (HealthCategory::Drained, "partly"),
+            DisplayState::Draining | DisplayState::Drained | DisplayState::TakenOut => {
+                (HealthCategory::Drained, "drain")
+            }
+            DisplayState::Starting | DisplayState::Unknown => (HealthCategory::Pending, "unknown"),
+            DisplayState::Unused => (HealthCategory::Unused, "unknown"),
+        };
+        HealthBadge { category, icon, label: state.display_name() }
+    }
+
+    /// Returns the badge for a cluster. A cluster whose nodes are all up counts as healthy only if it is also
+    /// in rotation and within its capacity.
+    pub(super) fn from_cluster(cluster: &ClusterStatus) -> HealthBadge {
+        let degraded = |label| HealthBadge { category: HealthCategory::Degraded, icon: "partly", label };
+        match cluster.effective_state() {
+            DisplayState::Up if cluster.held_back_s.is_some() => degraded("awaiting failback"),
+            DisplayState::Up if cluster.failover.is_some() => degraded("out of rotation"),
+            state => HealthBadge::new(state, ClusterUtilization::from_cluster(cluster)),
+        }
+    }
+
+    /// Renders the badge as an icon followed by its label.
+    pub(super) fn to_markup(self) -> Markup {
+        render_state(self.icon, self.label)
+    }
+}
+
+/// The load of a cluster or node as a fraction of its capacity. Above 1 it is overloaded.
+#[derive(Clone, Copy)]
+pub(super) enum ClusterUtilization {
+    /// The nodes report their load.
+    Reported(f64),
+    /// No node reports its load. The value is estimated from clients and capacities.
+    Estimated(f64),
+    /// No node is up.
+    NoCapacity,
+}
+
+impl ClusterUtilization {
+    /// Computes the fraction of a cluster's capacity that is in use, whether reported or estimated, for the
+    /// dashboard. Returns `None` if load balancing is disabled.
+    pub(super) fn from_cluster(cluster: &ClusterStatus) -> Option<ClusterUtilization> {
+        let load = cluster.load.as_ref()?;
+        Some(match load.known {
+            _ if load.capacity <= 0.0
+                || matches!(cluster.effective_state(), DisplayState::Down | DisplayState::Starting) =>
+            {
+                ClusterUtilization::NoCapacity
+            }
+            true => ClusterUtilization::Reported(load.assigned / load.capacity),
+            false => ClusterUtilization::Estimated(load.assigned / load.capacity),
+        })
+    }
+
+    /// Returns the fraction of the capacity that is in use, or 0 if there is no capacity.
+    pub(super) fn fraction(self) -> f64 {
+        match self {
+            ClusterUtilization::Reported(fraction) | ClusterUtilization::Estimated(fraction) => fraction,
+            ClusterUtilization::NoCapacity => 0.0,
+        }
+    }
+
+    /// Returns whether the reported or estimated load exceeds the capacity.
+    pub(super) fn is_overloaded(self) -> bool {
+        self.fraction() >= OVERLOAD_UTILIZATION
+    }
+
+    /// Formats how much of the capacity is in use for the dashboard, marking estimates as such. Returns a
+    /// dash if there is no capacity.
+    pub(super) fn to_label(self) -> String {
+        match self {
+            ClusterUtilization::Reported(fraction) => format!("{} used", format_percent(fraction)),
+            ClusterUtilization::Estimated(fraction) => format!("~{:.0}% (estimated)", 100.0 * fraction),
+            ClusterUtilization::NoCapacity => "–".into(),
+        }
+    }
+}

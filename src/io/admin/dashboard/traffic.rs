@@ -1,0 +1,73 @@
+//! Renders a cluster's share of traffic, its load, and where its traffic went when it left rotation.
+
+use maud::{Markup, html};
+
+use super::DashboardParams;
+use super::format::{format_count, format_duration, format_percent};
+use super::health::ClusterUtilization;
+use steerdns_core::observability::shares::{ClusterFailover, ClusterShareBasis};
+use steerdns_core::observability::status::{ClusterStatus, ServerStatus};
+
+/// The reported utilization above which the load bar is highlighted.
+const HIGH_UTILIZATION: f64 = 0.95;
+
+/// Renders a cluster's share of traffic, labeled as a share of queries or of address space. For a cluster
+/// that is out of rotation, renders the share that it had before.
+pub(super) fn render_share(cluster: &ClusterStatus) -> Markup {
+    let before = cluster.failover.as_ref().map(|failover| failover.before);
+    html! {
+        @if let Some(share) = before.or(cluster.share) {
+            @if before.is_some() { "had " }
+            (format_percent(share.fraction)) " " span.quiet { "of " (share.of.label()) }
+        } @else { span.quiet { "–" } }
+    }
+}
+
+/// Returns a sentence that says what the clusters' current shares of traffic are measured from.
+pub(super) fn describe_share_basis(status: &ServerStatus) -> String {
+    match status.share_window {
+        Some(window) => format!(
+            "Shares are based on the {} that this nameserver steered in the last {}.",
+            format_count(window.queries, "query", "queries"),
+            format_duration(window.seconds)
+        ),
+        None => "There are too few recent queries, so shares are of address space and can differ greatly \
+                 from your traffic."
+            .into(),
+    }
+}
+
+/// Renders which clusters took over from one that is out of rotation, with links to the `limit` largest.
+pub(super) fn render_failover(failover: &ClusterFailover, limit: usize, params: &DashboardParams) -> Markup {
+    let lead = match failover.to_of {
+        _ if failover.to.is_empty() => "No other cluster has taken over",
+        ClusterShareBasis::Queries => "Its queries now go to ",
+        ClusterShareBasis::AddressSpace => "Its address space is now served by ",
+    };
+    html! {
+        (lead)
+        @for (index, destination) in failover.to.iter().take(limit).enumerate() {
+            @if index > 0 { ", " }
+            a href=(params.cluster_url(&destination.cluster)) { (destination.cluster) } " (" (format_percent(destination.fraction)) ")"
+        }
+        @if failover.to.len() > limit { " and others" }
+    }
+}
+
+/// Renders the load of a cluster or node as text, with a bar if the nodes report it.
+pub(super) fn render_load(utilization: ClusterUtilization) -> Markup {
+    let tone = match utilization {
+        _ if utilization.is_overloaded() => "excess",
+        ClusterUtilization::Reported(_) => "reported",
+        _ => "quiet",
+    };
+    html! {
+        @if let ClusterUtilization::Reported(fraction) = utilization {
+            svg.bar.over[fraction > HIGH_UTILIZATION] viewBox="0 0 50 8" aria-hidden="true" {
+                rect width="50" height="8" {}
+                rect.used width=(format!("{:.0}", 50.0 * fraction.min(1.0))) height="8" {}
+            }
+        }
+        span class=(tone) { (utilization.to_label()) }
+    }
+}
