@@ -125,11 +125,11 @@ async function testWithoutScript(page) {
   await page.getByRole("link", { name: "Clear fra" }).first().waitFor();
 }
 
-// Checks the dialog and the form's own page on a phone in dark mode, with the warning about a last healthy cluster.
+// Checks the dialog and the form's own page on a phone in dark mode, with a warning because the other cluster is drained.
 async function testPhone(page) {
   await page.getByRole("link", { name: "Drain sin" }).click();
   const dialog = page.getByRole("dialog");
-  await dialog.getByLabel(/no other healthy node/).waitFor();
+  await dialog.getByText(/although it is drained/).first().waitFor();
   await assertAccessible(page, "the dialog on a phone");
   assert.ok(await dialog.evaluate((element) => element.scrollWidth <= element.clientWidth), "the dialog fits the screen");
   await page.screenshot({ path: `${screenshotDir}/drain-phone-dark.png` });

@@ -40,7 +40,8 @@ pub struct OverridePreview {
     pub moves: Vec<PreviewedMove>,
     /// What the shares in `moves` are shares of.
     pub share_basis: ClusterShareBasis,
-    /// One line for each service that loses its last node, and for each cluster left with too few nodes.
+    /// One line for each service that loses its last node, for each cluster left with too few nodes, and for
+    /// each drained cluster that has to serve clients.
     pub warnings: Vec<String>,
     /// Further facts that bear on the decision, such as existing overrides. Each is a sentence.
     pub notes: Vec<String>,

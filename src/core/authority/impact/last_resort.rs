@@ -12,7 +12,7 @@ use crate::topology::cluster::ClusterId;
 /// Returns the clusters that an operator has drained, but whose nodes some clients still get in DNS answers
 /// as a last resort, from a configured service or a name added by DNS UPDATE. A cluster's own host name (the
 /// `expose` setting) does not count, because it never has another cluster.
-pub(crate) fn find_last_resort_clusters(snapshot: &Snapshot) -> BTreeSet<ClusterId> {
+pub fn find_last_resort_clusters(snapshot: &Snapshot) -> BTreeSet<ClusterId> {
     let plan = &*snapshot.plan;
     let (mut clusters, mut seen) = (BTreeSet::new(), HashSet::new());
     for route in &plan.routes {

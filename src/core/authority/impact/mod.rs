@@ -37,7 +37,7 @@ pub mod displaced;
 pub mod drained_nodes;
 pub mod estimate;
 mod flow;
-pub(crate) mod last_resort;
+pub mod last_resort;
 mod percentiles;
 pub mod removals;
 pub mod report;

@@ -10,6 +10,7 @@ use crate::publishing::handle::ServerHandle;
 use crate::publishing::requests::{PublisherRequest, shutting_down};
 use steerdns_config::text::{duration, wording};
 use steerdns_core::authority::impact::estimate::{EstimatedMove, estimate_failover};
+use steerdns_core::authority::impact::last_resort::find_last_resort_clusters;
 use steerdns_core::authority::publisher::Publisher;
 use steerdns_core::authority::snapshot::Snapshot;
 use steerdns_core::health::overrides::{NodeSelector, OverrideChange, RuntimeOverride};
@@ -60,13 +61,16 @@ impl ServerHandle {
         let change = validate_request(&request, Instant::now(), unix_now()).map_err(AdminError::invalid)?;
         let simulated =
             self.context.requests.try_call_blocking(|reply| PublisherRequest::PreviewOverride(change, reply));
-        let SimulatedOverride { change, snapshots, warnings, mut notes, removes_last_node } =
+        let SimulatedOverride { change, snapshots, mut warnings, mut notes, removes_last_node } =
             simulated.unwrap_or_else(|| Err(shutting_down()))?;
         let [before, after] = &*snapshots;
         let (inventory, shares) = (&before.plan.inventory, self.context.stats.cluster_shares());
         let (moves, share_basis) = predict_moves(before, after, &shares);
         if share_basis == ClusterShareBasis::AddressSpace && !moves.is_empty() {
             notes.extend(describe_query_shares(change.target(), inventory, &shares));
+        }
+        if !removes_last_node {
+            warnings.extend(describe_new_last_resorts(before, after));
         }
         if action == OverrideAction::Clear {
             notes.extend(describe_remaining_overrides(change.target(), after));
@@ -145,6 +149,17 @@ fn describe_remaining_overrides(target: &NodeSelector, after: &Snapshot) -> Opti
     }
     (count > 0)
         .then(|| format!("Another override still applies to {}.", wording::format_count(count, "node")))
+}
+
+/// Returns a warning for each of the first few drained clusters that serve clients as a last resort in the
+/// serving state `after`, but not in `before`.
+fn describe_new_last_resorts(before: &Snapshot, after: &Snapshot) -> Vec<String> {
+    let [old, new] = [before, after].map(find_last_resort_clusters);
+    let describe = |id: &ClusterId| {
+        let key = &after.plan.inventory.cluster(*id).key;
+        format!("{key} will serve clients although it is drained, because they have no other healthy cluster")
+    };
+    new.difference(&old).take(MAX_LISTED_CLUSTERS).map(describe).collect()
 }
 
 /// Returns the clients that move when the serving state `before` becomes `after`, largest share first, and

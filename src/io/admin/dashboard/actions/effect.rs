@@ -33,7 +33,7 @@ pub(super) fn render_effect(preview: &OverridePreview) -> Markup {
                                 (moved.to.as_deref().unwrap_or("no healthy cluster"))
                             }
                             td { (format_percent(moved.share)) }
-                            @if has_latency { td { (moved.added_ms.map_or_else(|| "–".to_owned(), |ms| format!("{ms:+.0} ms"))) } }
+                            @if has_latency { td { (moved.added_ms.map_or_else(|| "–".to_owned(), |ms| format!("{ms:+.0}\u{a0}ms"))) } }
                             @if has_load { td { (render_load(moved.utilization)) } }
                         }
                     }
@@ -85,7 +85,7 @@ fn sum_shares<'m>(moves: impl Iterator<Item = &'m PreviewedMove>) -> f64 {
 fn render_load(utilization: Option<f64>) -> Markup {
     match utilization {
         Some(fraction) if fraction > 1.0 => {
-            html! { b.refused { (format_percent(fraction)) " (overloaded)" } }
+            html! { b.refused { (format_percent(fraction)) " (overload)" } }
         }
         Some(fraction) => html! { (format_percent(fraction)) },
         None => html! { "–" },
@@ -118,8 +118,8 @@ mod tests {
         for expected in [
             "20% of queries will move to another cluster.",
             "2 smaller moves with 4.0% of queries",
-            "+12 ms",
-            "220% (overloaded)",
+            "+12\u{a0}ms",
+            "220% (overload)",
             "<code>min_nodes</code>",
             "&lt;script&gt;",
         ] {
