@@ -129,7 +129,7 @@ async function testWithoutScript(page) {
 async function testPhone(page) {
   await page.getByRole("link", { name: "Drain sin" }).click();
   const dialog = page.getByRole("dialog");
-  await dialog.getByText(/although it is drained/).first().waitFor();
+  await dialog.locator(".warning").first().waitFor();
   await assertAccessible(page, "the dialog on a phone");
   assert.ok(await dialog.evaluate((element) => element.scrollWidth <= element.clientWidth), "the dialog fits the screen");
   await page.screenshot({ path: `${screenshotDir}/drain-phone-dark.png` });

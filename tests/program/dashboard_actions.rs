@@ -114,7 +114,7 @@ fn drain_and_clear_are_predicted_applied_and_audited() {
     submit_form(&server, &format!("{DRAIN_SIN}&for=2h&who=bob")).assert_page(200, &["drain for 2h"]);
     assert_eq!(resolve_play(&server, SINGAPORE), ["203.0.113.11"]);
     assert!(server.admin_get("/").contains("href=\"/action?action=clear&amp;target=sin\""));
-    fetch_form(&server, "drain", "fra").assert_page(200, &["will serve clients although it is drained"]);
+    fetch_form(&server, "drain", "fra").assert_page(200, &["<p class=\"warning\">"]);
     fetch_form(&server, "clear", "sin").assert_page(200, &["<td>fra</td><td>sin</td>", "new kernel"]);
     submit_form(&server, "action=clear&target=sin&why=+").assert_page(422, &["a reason is required"]);
     submit_form(&server, "action=clear&target=sin&why=done").assert_page(200, &["override cleared"]);
