@@ -130,12 +130,7 @@ fn untrusted_text_is_html_escaped() {
     });
     let alert = json!({ "alert": payload, "summary": payload, "since": payload, "more": [payload], "labels": { "cluster": payload } });
     let view = |explanation| DashboardData {
-        params: DashboardParams {
-            name: payload.into(),
-            client: payload.into(),
-            rtype: payload.into(),
-            map: payload.into(),
-        },
+        params: DashboardParams::parse(&format!("name={payload}&client={payload}&map={payload}&q={payload}")),
         status: parse_status(json!({
             "server": payload, "viewers": payload, "headline": payload, "wrong": [alert, alert], "services": [{ "service": payload }],
             "clusters": [{ "cluster": payload, "region": payload, "targets": [target] }],
@@ -151,6 +146,7 @@ fn untrusted_text_is_html_escaped() {
             .unwrap(),
         ),
         timestamp: payload.into(),
+        has_operate_token: true,
     };
     let node = json!({ "node": payload, "address": payload, "verdict": payload, "age_s": 1, "cause": payload, "pinned": payload });
     let explanation = json!({
@@ -184,6 +180,7 @@ fn empty_view() -> DashboardData {
         events: Vec::new(),
         drill: None,
         timestamp,
+        has_operate_token: false,
     }
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use axum::Router;
 use axum::extract::{RawQuery, State};
-use axum::http::{StatusCode, header};
+use axum::http::header;
 use axum::response::{IntoResponse, Json, Response};
 use axum::routing::get;
 use serde_json::Value;
@@ -12,7 +12,7 @@ use tokio::sync::Semaphore;
 
 use super::query_param;
 use super::read::run_with_permit;
-use crate::admin::authorization::ReadAccess;
+use crate::admin::authorization::{ReadAccess, add_login_prompt};
 use crate::admin::backend::SharedBackend;
 use crate::admin::dashboard::{
     CSP, DashboardData, DashboardParams, MAX_DASHBOARD_EVENTS, SCRIPT, STYLESHEET, render_dashboard,
@@ -56,23 +56,12 @@ async fn get_dashboard(
     RawQuery(query): RawQuery,
     disk_permits: Arc<Semaphore>,
 ) -> Result<Response, ApiError> {
-    // This challenge makes a browser prompt for the token and send it with all of the dashboard's requests.
-    access.map_err(|error| match error.status {
-        StatusCode::UNAUTHORIZED => error
-            .with_header(header::WWW_AUTHENTICATE, "Basic realm=\"steerdns: enter a token as the password\""),
-        _ => error,
-    })?;
-    let query = query.unwrap_or_default();
-    let value = |key: &str| query_param(Some(&query), key).unwrap_or_default().trim().to_owned();
-    let params = DashboardParams {
-        name: value("name"),
-        client: value("client"),
-        rtype: value("type"),
-        map: value("map"),
-    };
+    access.map_err(add_login_prompt)?;
+    let params = DashboardParams::parse(&query.unwrap_or_default());
     let drill = backend.poll_drill(None).await.ok();
     let data = run_with_permit(&disk_permits, move || {
-        let explanation = (!params.name.is_empty()).then(|| explain_as_json(&backend, &params));
+        let has_lookup = !params.get("name").is_empty() && !params.is_periodic;
+        let explanation = has_lookup.then(|| explain_as_json(&backend, &params));
         let events = backend.events().recent_events(MAX_DASHBOARD_EVENTS);
         Ok(DashboardData {
             map: backend.routing_map(&params.map_request()).map_err(|error| error.message),
@@ -82,6 +71,7 @@ async fn get_dashboard(
             drill,
             timestamp: format_rfc3339(unix_now()),
             params,
+            has_operate_token: backend.authenticator().has_operate_token(),
         })
     });
     let headers = [
