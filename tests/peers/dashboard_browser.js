@@ -3,126 +3,144 @@
 const assert = require("node:assert/strict");
 const { spawn } = require("node:child_process");
 const { createInterface } = require("node:readline");
-const { chromium } = require("playwright-core");
-const axe = require("axe-core");
-
-const [program, executablePath, screenshotDir] = process.argv.slice(2);
-const TIMEOUT_MS = 30000;
+const { PHONE, launchBrowser, listRows, openPage, program, reviewPage, runTest, screenshot, waitForLine, waitForRows } = require("./dashboard_support.js");
 
 // Starts `steerdns demo` on ephemeral ports.
 async function startDemo() {
   const child = spawn(program, ["demo", "--listen", "127.0.0.1:0", "--admin", "127.0.0.1:0"], { stdio: ["pipe", "pipe", "inherit"] });
+  process.on("exit", () => child.kill());
   const lines = createInterface({ input: child.stdout });
-  const waitForLine = (pattern) => new Promise((resolve, reject) => {
-    const onLine = (line) => pattern.test(line) && (lines.off("line", onLine), resolve(line.match(pattern)));
-    lines.on("line", onLine);
-    setTimeout(() => reject(new Error(`the demo did not print ${pattern}`)), TIMEOUT_MS).unref();
-  });
-  const [, address] = await waitForLine(/(http:\/\/[^ ]+)\/ /);
+  const [, address] = await waitForLine(lines, /Dashboard: (http:\/\/[^ ]+)\/ /);
   const type = async (line, expected) => {
-    const reply = waitForLine(expected);
+    const reply = waitForLine(lines, expected);
     child.stdin.write(`${line}\n`);
     await reply;
   };
   return { address, type, end: () => child.kill() };
 }
 
-// Fails on any axe-core violation, and reports its element and reason.
-async function assertAccessible(page, description) {
-  await page.evaluate(axe.source);
-  const { violations } = await page.evaluate(() => axe.run());
-  const messages = violations.map(({ id, nodes }) => `${id}: ${nodes.map((node) => `${node.target} ${node.failureSummary}`).join("\n  ")}`);
-  assert.deepEqual(messages, [], description);
+// Refreshes the dashboard as an event would, and waits for the result.
+function waitForRefresh(page) {
+  return page.evaluate(() => new Promise((resolve) => {
+    document.addEventListener("dashboard:refreshed", () => resolve(), { once: true });
+    dashboard.refresh();
+  }));
 }
 
-// Waits until the dashboard shows a newer timestamp.
-async function waitForRefresh(page) {
-  const timestamp = () => document.querySelector("#fresh time").dateTime;
-  const before = await page.evaluate(timestamp);
-  await page.waitForFunction((before) => document.querySelector("#fresh time").dateTime > before, before);
+// The query lookup works with only the keyboard.
+async function testKeyboardLookup(page) {
+  await page.keyboard.press("Tab");
+  assert.equal(await page.evaluate(() => document.activeElement.className), "skip", "the first tab stop is the skip link");
+  for (let stops = 0; await page.evaluate(() => document.activeElement.name !== "name"); stops += 1) {
+    assert.ok(stops < 150, "the query lookup is reachable with Tab");
+    await page.keyboard.press("Tab");
+    assert.notEqual(await page.evaluate(() => document.activeElement.tagName), "BODY", "the focus is never lost");
+  }
+  await page.keyboard.type("play.live.example.com");
+  await page.keyboard.press("Tab");
+  await page.keyboard.type("175.139.142.7");
+  await page.keyboard.press("Enter");
+  await page.getByText("sin serves play.live.example.com A").waitFor();
 }
 
-async function main() {
+// Search and filters apply immediately, are kept in the URL, and survive a refresh and the Back button.
+async function testFilters(page) {
+  const [search, state] = ["q", "state"].map((name) => page.locator(`#clusters [name=${name}]`));
+  const all = await listRows(page, "cluster-table");
+  await search.fill("203.0.113.12");
+  await waitForRows(page, "cluster-table", ["fra"]);
+  await page.locator("#cluster-fra").getByText("1 matching node: fra-2 up").waitFor();
+  await waitForRefresh(page);
+  assert.deepEqual(await page.evaluate(() => [document.activeElement.name, document.activeElement.value]), ["q", "203.0.113.12"]);
+  const params = new URL(page.url()).searchParams;
+  assert.deepEqual([params.get("q"), params.get("client")], ["203.0.113.12", "175.139.142.7"], "a filter keeps the lookup");
+
+  await page.getByRole("link", { name: "Clear filters" }).click();
+  await page.waitForFunction((count) => document.querySelectorAll("#cluster-table tbody").length === count, all.length);
+  assert.equal(await search.inputValue(), "");
+  await page.getByRole("link", { name: "1 down", exact: true }).click();
+  await waitForRows(page, "cluster-table", ["sin"]);
+  assert.equal(await state.inputValue(), "down");
+  await state.selectOption("degraded");
+  await waitForRows(page, "cluster-table", ["fra"]);
+  await page.goBack();
+  await waitForRows(page, "cluster-table", ["sin"]);
+  assert.equal(await state.inputValue(), "down");
+}
+
+// The filters, the query lookup and a cluster's detail view work as plain forms and links.
+async function testWithoutJavaScript(page) {
+  await page.getByRole("heading", { name: /^Cluster sin is down: 0\// }).waitFor();
+  await page.locator("#clusters [name=region]").selectOption("europe");
+  await page.locator("#clusters [name=sort]").selectOption("name");
+  await page.getByRole("button", { name: "Filter" }).click();
+  await page.waitForURL(/region=europe/);
+  assert.deepEqual(await listRows(page, "cluster-table"), ["cdg", "fra", "lhr"]);
+  await page.locator("#explain [name=name]").fill("play.live.example.com");
+  await page.getByLabel("Client address").fill("175.139.142.7");
+  await page.getByRole("button", { name: "Explain" }).click();
+  await page.getByText(/^(next|load)$/).waitFor();
+  assert.deepEqual(await listRows(page, "cluster-table"), ["cdg", "fra", "lhr"], "a lookup keeps the filters");
+  await screenshot(page, "no-javascript");
+  await page.locator("#cluster-fra th a").click();
+  await page.locator("#nodes [name=state]").selectOption("problems");
+  await page.getByRole("button", { name: "Filter" }).click();
+  await page.waitForURL(/state=problems/);
+  assert.deepEqual(await listRows(page, "node-table"), ["fra-3"]);
+}
+
+runTest(async () => {
   const demo = await startDemo();
-  const browser = await chromium.launch({ executablePath, args: ["--no-sandbox"] });
-  const openPage = async (options, address = demo.address) => {
-    const context = await browser.newContext({ viewport: { width: 1440, height: 1000 }, ...options });
-    const page = await context.newPage();
-    page.setDefaultTimeout(TIMEOUT_MS);
-    const errors = [];
-    page.on("request", (request) => [new URL(demo.address).host, ""].includes(new URL(request.url()).host) || errors.push(`external request: ${request.url()}`));
-    page.on("console", (message) => message.type() === "error" && errors.push(message.text()));
-    page.on("pageerror", (error) => errors.push(String(error)));
-    await page.goto(address);
-    return { page, errors };
-  };
-  const screenshot = (page, name) => page.screenshot({ path: `${screenshotDir}/${name}.png`, fullPage: true });
+  const browser = await launchBrowser();
   try {
-    const { page, errors } = await openPage({ colorScheme: "light" });
-    // A section that is expanded right after loading stays expanded across refreshes.
+    const { page, errors } = await openPage(browser, demo.address, { colorScheme: "light" });
+    await page.evaluate(() => { window.stayed = true; });
     await page.locator("#map details > summary").evaluate((summary) => summary.click());
     await waitForRefresh(page);
     assert.ok(await page.locator("#map details").evaluate((details) => details.open), "a section expanded right after loading stays expanded");
     await page.locator("#map details > summary").evaluate((summary) => summary.click());
     await page.getByRole("heading", { name: /^No problems/ }).waitFor();
-    await assertAccessible(page, "light, no problems");
-    await screenshot(page, "light");
+    await page.locator("#cluster-sin").getByText("of address space").waitFor();
+    await reviewPage(page, "light");
+    await testKeyboardLookup(page);
 
-    // The query lookup works with only the keyboard, and without a page load.
-    await page.evaluate(() => { window.stayed = true; });
-    await page.keyboard.press("Tab");
-    assert.equal(await page.evaluate(() => document.activeElement.className), "skip", "the first tab stop is the skip link");
-    for (let stops = 0; await page.evaluate(() => document.activeElement.name !== "name"); stops += 1) {
-      assert.ok(stops < 100, "the query lookup is reachable with Tab");
-      await page.keyboard.press("Tab");
-      assert.notEqual(await page.evaluate(() => document.activeElement.tagName), "BODY", "the focus is never lost");
-    }
-    await page.keyboard.type("play.live.example.com");
-    await page.keyboard.press("Tab");
-    await page.keyboard.type("175.139.142.7");
-    await page.keyboard.press("Enter");
-    await page.getByText("sin serves play.live.example.com A").waitFor();
-    assert.ok(await page.evaluate(() => window.stayed), "the lookup does not reload the page");
-
-    // A cluster fails: the dashboard updates itself, shows the health check's error, and keeps expanded sections open.
-    await page.locator("#cluster-fra > summary").click();
+    // A cluster and a node fail: the dashboard updates itself, and moves them to the top without losing the focus.
+    await page.locator("#cluster-fra th a").focus();
     await demo.type("kill sin", /sin was removed from rotation/);
+    await demo.type("kill fra-3", /fra-3 was removed from rotation/);
     await page.getByRole("heading", { name: /^Cluster sin is down: 0\// }).waitFor();
     await page.locator("#cluster-sin").getByText("connect: refused").first().waitFor();
+    await page.locator("#cluster-sin").getByText(/now (go to|served by) \w+ \(/).waitFor();
+    await page.locator("#cluster-fra .health").getByText("partially down").waitFor();
     await page.getByText(/^(next|load)$/).waitFor();
-    assert.ok(await page.locator("#cluster-fra").evaluate((cluster) => cluster.open), "an expanded section stays expanded");
+    assert.deepEqual((await listRows(page, "cluster-table")).slice(0, 2), ["sin", "fra"]);
+    assert.equal(await page.evaluate(() => document.activeElement.textContent), "fra");
     assert.match(await page.title(), /^\d+ problem/);
-    await assertAccessible(page, "light, a cluster is down");
-    await screenshot(page, "light-dead");
+    await reviewPage(page, "light-dead");
+    await testFilters(page);
+    assert.ok(await page.evaluate(() => window.stayed), "the lookup and the filters do not reload the page");
     assert.deepEqual(errors, []);
 
-    for (const [name, options] of Object.entries({
-      dark: { colorScheme: "dark" },
-      phone: { viewport: { width: 390, height: 844 }, deviceScaleFactor: 2, isMobile: true, hasTouch: true },
-      "phone-dark": { viewport: { width: 390, height: 844 }, deviceScaleFactor: 2, isMobile: true, hasTouch: true, colorScheme: "dark" },
-    })) {
-      const { page, errors } = await openPage(options);
-      await page.getByRole("heading", { name: /^Cluster sin is down: 0\// }).waitFor();
-      await assertAccessible(page, name);
-      const [contentWidth, viewportWidth] = await page.evaluate(() => [document.documentElement.scrollWidth, innerWidth]);
-      assert.ok(contentWidth <= viewportWidth, `${name}: ${contentWidth} px do not fit into ${viewportWidth}`);
-      await screenshot(page, name);
+    for (const [name, path, options] of [
+      ["dark", "/", { colorScheme: "dark" }],
+      ["phone", "/", PHONE],
+      ["detail", "/?cluster=sin", {}],
+      ["detail-phone-dark", "/?cluster=fra", { ...PHONE, colorScheme: "dark" }],
+    ]) {
+      const { page, errors } = await openPage(browser, demo.address + path, options);
+      await page.locator("#wrong").getByText("connect: refused").first().waitFor();
+      await reviewPage(page, name);
       assert.deepEqual(errors, []);
+      await page.close();
     }
 
-    // With a token in the URL and a link to a cluster, the dashboard still refreshes and expands the cluster.
-    const { page: linked, errors: linkedErrors } = await openPage({}, `${demo.address.replace("//", "//any:token@")}/#cluster-jkt`);
-    assert.ok(await linked.locator("#cluster-jkt").evaluate((cluster) => cluster.open), "a link to a cluster opens it");
-    await waitForRefresh(linked);
-    assert.deepEqual(linkedErrors, []);
+    // With a token in the URL, a cluster's detail view still refreshes and filters.
+    const linked = await openPage(browser, `${demo.address.replace("//", "//any:token@")}/?cluster=jkt`);
+    await linked.page.locator("#nodes [name=q]").fill("jkt-2");
+    await waitForRows(linked.page, "node-table", ["jkt-2"]);
+    assert.deepEqual(linked.errors, []);
 
-    const { page: noScriptPage } = await openPage({ javaScriptEnabled: false });
-    await noScriptPage.getByRole("heading", { name: /^Cluster sin is down: 0\// }).waitFor();
-    await noScriptPage.getByLabel("Name").fill("play.live.example.com");
-    await noScriptPage.getByLabel("Client address").fill("175.139.142.7");
-    await noScriptPage.getByRole("button", { name: "Explain" }).click();
-    await noScriptPage.getByText(/^(next|load)$/).waitFor();
-    await screenshot(noScriptPage, "no-javascript");
+    await testWithoutJavaScript((await openPage(browser, demo.address, { javaScriptEnabled: false })).page);
 
     // The server exits: the dashboard must mark its data as stale.
     demo.end();
@@ -132,9 +150,4 @@ async function main() {
     await browser.close();
     demo.end();
   }
-}
-
-main().catch((error) => {
-  console.error(error);
-  process.exit(1);
 });

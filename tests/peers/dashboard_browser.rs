@@ -1,5 +1,5 @@
 //! Tests the dashboard in a real browser: Debian's chromium, driven by Playwright
-//! (tests/peers/dashboard_browser.js), with accessibility checks by axe-core.
+//! (tests/peers/dashboard_*.js), with accessibility checks by axe-core.
 #![cfg(unix)]
 
 use std::path::Path;
@@ -13,6 +13,17 @@ const SCREENSHOT_DIR: &str = concat!(env!("CARGO_TARGET_TMPDIR"), "/page");
 
 #[test]
 fn dashboard_shows_problems_and_their_causes_in_a_browser() {
+    run_browser_script("dashboard_browser.js");
+}
+
+#[test]
+fn dashboard_is_readable_and_searchable_with_500_clusters_and_5000_nodes() {
+    run_browser_script("dashboard_scale.js");
+}
+
+/// Runs the browser test in the file `name` in tests/peers, and panics if it fails. Skips the test if the
+/// browser or its driver is not installed.
+fn run_browser_script(name: &str) {
     if !are_installed(&[CHROMIUM]) {
         return;
     }
@@ -20,7 +31,7 @@ fn dashboard_shows_problems_and_their_causes_in_a_browser() {
         return;
     };
     std::fs::create_dir_all(SCREENSHOT_DIR).unwrap();
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/peers/dashboard_browser.js");
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/peers").join(name);
     let mut node = Command::new("node");
     node.arg(script).arg(env!("CARGO_BIN_EXE_steerdns")).arg(CHROMIUM).arg(SCREENSHOT_DIR);
     let output = node.env("NODE_PATH", modules.join("node_modules")).env_remove("RUST_LOG").output().unwrap();

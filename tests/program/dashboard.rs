@@ -2,6 +2,8 @@
 //! resources, and escapes all markup.
 #![cfg(unix)]
 
+mod lists;
+
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
@@ -130,7 +132,9 @@ fn untrusted_text_is_html_escaped() {
     });
     let alert = json!({ "alert": payload, "summary": payload, "since": payload, "more": [payload], "labels": { "cluster": payload } });
     let view = |explanation| DashboardData {
-        params: DashboardParams::parse(&format!("name={payload}&client={payload}&map={payload}&q={payload}")),
+        params: DashboardParams::parse(&format!(
+            "name={payload}&client={payload}&map={payload}&problem={payload}"
+        )),
         status: parse_status(json!({
             "server": payload, "viewers": payload, "headline": payload, "wrong": [alert, alert], "services": [{ "service": payload }],
             "clusters": [{ "cluster": payload, "region": payload, "targets": [target] }],
@@ -153,9 +157,16 @@ fn untrusted_text_is_html_escaped() {
         "answer": [payload], "list": [{ "cluster": payload, "standing": payload, "why": payload, "nodes": [node] }],
     });
     for explanation in [Ok(explanation), Err(payload.into())] {
-        let page = render_dashboard(&view(explanation)).into_string();
-        assert!(page.matches("&lt;script&gt;alert(1)").count() > 20);
-        assert!(!page.contains("<script>") && !page.contains("<img") && !page.contains("\"'>"), "{page}");
+        let mut data = view(explanation);
+        // The overview, the cluster's detail view, and filters that match nothing.
+        for query in ["", "cluster={}&q={}", "state={}&region={}&sort={}"] {
+            if !query.is_empty() {
+                data.params = DashboardParams::parse(&query.replace("{}", payload));
+            }
+            let page = render_dashboard(&data).into_string();
+            assert!(page.matches("&lt;script&gt;alert(1)").count() > 15);
+            assert!(!page.contains("<script>") && !page.contains("<img") && !page.contains("\"'>"), "{page}");
+        }
     }
 }
 
@@ -218,9 +229,8 @@ fn down_node_forced_up_by_an_override_is_visible_in_the_cluster_list() {
         ("up".into(), json!({ "verdict": "up", "why": "the probe errs" }));
     let clusters = json!([{ "cluster": "sin", "targets": [forced_up, target_json("sin-2", "up")] }]);
     let page = render_with_status(json!({ "clusters": clusters }), Err("no map".into()));
-    let sin = text_between(&page, "<details id=\"cluster-sin\"", "</details>");
-    assert!(sin.starts_with(" open"), "{sin}");
-    assert!(sin.contains("forced up") && sin.contains("2 of 2 nodes"), "{sin}");
+    let sin = text_between(&page, "id=\"cluster-sin\"", "</tbody>");
+    assert!(sin.contains("sin-1 forced up") && sin.contains("2 of 2 nodes"), "{sin}");
 }
 
 #[test]
@@ -248,7 +258,9 @@ fn headline_reports_what_is_down_and_the_impact_on_viewers() {
     let (active, resolved) = problems.split_once("Resolved</h3>").unwrap();
     assert!(active.contains("critical") && !resolved.contains("critical"), "{problems}");
     let partly = render_with_status(status, Ok(CoverageMap { unanswered: 0.12, ..map }));
-    assert!(partly.contains("12% of clients for play.live.example.com A get no answer."));
+    assert!(
+        partly.contains("Clients in 12% of the address space get no answer for play.live.example.com A.")
+    );
 }
 
 #[test]
@@ -266,7 +278,10 @@ fn node_addresses_are_listed_once_if_all_of_them_fail() {
             make_target("192.0.2.12", "play", "up"),
         ];
         let clusters = json!([{ "cluster": "sin", "targets": targets }]);
-        render_with_status(json!({ "clusters": clusters }), Err("no map".into()))
+        let (status, params) =
+            (parse_status(json!({ "clusters": clusters })), DashboardParams::parse("cluster=sin"));
+        render_dashboard(&DashboardData { status, params, ..empty_view() })
+            .into_string()
             .matches("192.0.2.11")
             .count()
     };
@@ -322,15 +337,10 @@ fn healthy_cluster_without_clients_shows_the_reason() {
         json!({ "cluster": key, "load": load, "targets": [target_json("a", "up")] })
     };
     let page = render_with_status(json!({ "clusters": [cluster("sin"), cluster("pdx")] }), Ok(map));
-    let summary_html =
-        |key: &str| text_between(&page, &format!("<details id=\"cluster-{key}\""), "</summary>");
-    assert!(
-        summary_html("pdx").contains("No clients: other clusters rank higher"),
-        "{}",
-        summary_html("pdx")
-    );
-    assert!(!summary_html("sin").contains("No clients"), "{}", summary_html("sin"));
-    assert!(text_between(&page, "<div class=\"columns\"", "</div>").contains("<span>Load</span>"));
+    let row_html = |key: &str| text_between(&page, &format!("id=\"cluster-{key}\""), "</tbody>");
+    assert!(row_html("pdx").contains("No clients: other clusters rank higher"), "{}", row_html("pdx"));
+    assert!(!row_html("sin").contains("No clients"), "{}", row_html("sin"));
+    assert!(text_between(&page, "id=\"cluster-table\"", "</thead>").contains(">Load</th>"));
 }
 
 #[test]
@@ -360,7 +370,7 @@ fn explanation_starts_with_the_best_cluster_if_it_is_down() {
 }
 
 #[test]
-fn assumed_load_is_not_flagged_as_overload() {
+fn estimated_load_is_labeled_and_has_no_bar() {
     let cluster = |key: &str, assigned: f64, capacity: f64, known: bool| {
         let load = json!({ "assigned": assigned, "capacity": capacity, "known": known });
         json!({ "cluster": key, "load": load, "targets": [target_json("a", if key == "jkt" { "down" } else { "up" })] })
@@ -368,19 +378,18 @@ fn assumed_load_is_not_flagged_as_overload() {
     let clusters =
         [cluster("sin", 1.45, 1.0, false), cluster("fra", 0.98, 1.0, true), cluster("jkt", 0.3, 1.0, false)];
     let page = render_with_status(json!({ "clusters": clusters }), Err("no map".into()));
-    let summary_html =
-        |key: &str| text_between(&page, &format!("<details id=\"cluster-{key}\""), "</summary>");
+    let row_html = |key: &str| text_between(&page, &format!("id=\"cluster-{key}\""), "</tbody>");
     assert!(
-        summary_html("sin").contains("~145% (estimated)") && !summary_html("sin").contains("class=\"bar"),
+        row_html("sin").contains("~145% (estimated)") && !row_html("sin").contains("class=\"bar"),
         "{}",
-        summary_html("sin")
+        row_html("sin")
     );
     assert!(
-        summary_html("fra").contains("98% used") && summary_html("fra").contains("class=\"bar over\""),
+        row_html("fra").contains("98% used") && row_html("fra").contains("class=\"bar over\""),
         "{}",
-        summary_html("fra")
+        row_html("fra")
     );
-    assert!(summary_html("jkt").contains(">–<"), "{}", summary_html("jkt"));
+    assert!(row_html("jkt").contains(">–<"), "{}", row_html("jkt"));
 }
 
 #[test]
@@ -457,10 +466,8 @@ fn clients_of_down_nodes_are_distinguished_from_unanswered_clients() {
     wait_until("all nodes are down", || approx_eq(shares("play"), [1.0, 0.0]));
     wait_until("no client gets an answer", || approx_eq(shares("strict"), [0.0, 1.0]));
     let page = |service: &str| server.admin_get(&format!("/?map={service}.live.example.com.+A"));
-    assert!(
-        page("play").contains("100% of clients for play.live.example.com A are sent to nodes that are down")
-    );
-    assert!(page("strict").contains("100% of clients for strict.live.example.com A get no answer"));
+    assert!(page("play").contains("100% of the address space are sent to nodes that are down for play."));
+    assert!(page("strict").contains("100% of the address space get no answer for strict."));
 }
 
 #[test]

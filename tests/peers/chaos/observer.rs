@@ -104,7 +104,7 @@ impl StatusObserver {
 fn extract_headline(page: &str) -> String {
     let verdict = page.split_once("class=\"verdict").expect("the dashboard has a status section").1;
     let heading = verdict.split_once("<h2>").expect("the status section has a heading").1;
-    let text = heading.split(['<']).next().unwrap_or_default();
+    let text = heading.split("<a ").next().unwrap_or_default().replace("<code>", "`").replace("</code>", "`");
     text.replace("&amp;", "&").trim().to_owned()
 }
 

@@ -1,0 +1,175 @@
+//! Tests the dashboard's lists: their order, search, filters and pages, and the labels in their rows.
+
+use serde_json::{Value, json};
+
+use super::{MAX_PAGE_BYTES, empty_map, empty_view, parse_status, target_json, text_between};
+use steerdns_core::authority::impact::coverage_map::{ClusterCoverage, CoverageMap};
+use steerdns_io::admin::dashboard::{DashboardData, DashboardParams, render_dashboard};
+
+/// Renders the dashboard for the `/status` data in `status` and the query string `query`.
+fn render(status: &Value, query: &str) -> String {
+    let (status, params) = (parse_status(status.clone()), DashboardParams::parse(query));
+    render_dashboard(&DashboardData { status, params, ..empty_view() }).into_string()
+}
+
+/// Returns a cluster in the JSON format of `/status`, with one node for each of `verdicts`.
+fn cluster_json(name: &str, region: &str, verdicts: &[&str]) -> Value {
+    let targets = verdicts.iter().zip(1..).map(|(verdict, n)| target_json(&format!("{name}-{n}"), verdict));
+    json!({ "cluster": name, "region": region, "targets": targets.collect::<Vec<_>>() })
+}
+
+/// Returns the names in the dashboard's list of `kind`, which is `cluster` or `node`.
+fn listed<'p>(page: &'p str, kind: &str) -> Vec<&'p str> {
+    let marker = format!("id=\"{kind}-");
+    let tags = page.split("<tbody ").skip(1).filter_map(|rest| rest.split('>').next());
+    tags.filter_map(|tag| tag.split_once(&marker)?.1.split('"').next()).collect()
+}
+
+/// Returns the markup of the row of the cluster or node whose HTML ID is `id`.
+fn row<'p>(page: &'p str, id: &str) -> &'p str {
+    text_between(page, &format!("id=\"{id}\""), "</tbody>")
+}
+
+/// Returns a status with a healthy cluster, one that is partially down, and one that is down.
+fn outage() -> Value {
+    json!({ "clusters": [
+        cluster_json("ams", "europe", &["up", "up"]),
+        cluster_json("fra", "europe", &["up", "down"]),
+        cluster_json("sin", "asia", &["down", "down"]),
+    ] })
+}
+
+#[test]
+fn clusters_with_problems_come_first_and_filters_combine() {
+    for (query, expected) in [
+        ("", "sin fra ams"),
+        ("sort=name", "ams fra sin"),
+        ("state=problems", "sin fra"),
+        ("state=healthy", "ams"),
+        ("region=europe", "fra ams"),
+        ("region=europe&state=problems", "fra"),
+        ("q=EUROPE", "fra ams"),
+        ("q=ams/ams-2", "ams"),
+        ("q=refused+europe", "fra"),
+        ("q=nothing", ""),
+        ("state=invalid", ""),
+    ] {
+        assert_eq!(listed(&render(&outage(), query), "cluster").join(" "), expected, "{query}");
+    }
+    assert!(render(&outage(), "q=nothing").contains("0 of 3 clusters."));
+}
+
+#[test]
+fn nodes_are_listed_only_in_the_detail_view() {
+    assert!(listed(&render(&outage(), ""), "node").is_empty());
+    assert_eq!(listed(&render(&outage(), "cluster=fra"), "node"), ["fra-2", "fra-1"]);
+    assert_eq!(listed(&render(&outage(), "cluster=fra&state=healthy"), "node"), ["fra-1"]);
+    assert!(render(&outage(), "cluster=removed").contains("no cluster named <code>removed</code>"));
+}
+
+#[test]
+fn shares_are_labeled_and_a_failed_cluster_shows_where_its_traffic_went() {
+    let mut status = outage();
+    status["clusters"][0]["share"] = json!({ "fraction": 0.041, "of": "address-space" });
+    status["clusters"][1]["share"] = json!({ "fraction": 0.46, "of": "queries" });
+    status["clusters"][2]["share"] = json!({ "fraction": 0.07, "of": "queries" });
+    status["clusters"][2]["failover"] = json!({
+        "before": { "fraction": 0.4, "of": "queries" }, "to_of": "queries",
+        "to": [{ "cluster": "fra", "fraction": 0.75 }, { "cluster": "ams", "fraction": 0.25 }],
+    });
+    let page = render(&status, "");
+    for (id, expected) in [
+        ("cluster-ams", "4.1% <span class=\"quiet\">of address space"),
+        ("cluster-fra", "46% <span class=\"quiet\">of queries"),
+        ("cluster-sin", "had 40% <span class=\"quiet\">of queries"),
+        ("cluster-sin", "Its queries now go to <a href=\"/?cluster=fra\">fra</a> (75%), "),
+    ] {
+        assert!(row(&page, id).contains(expected), "{}", row(&page, id));
+    }
+    assert!(render(&status, "cluster=ams").contains(">sin</a> (25% of its queries)"));
+}
+
+#[test]
+fn cluster_or_node_above_its_capacity_is_not_shown_as_up() {
+    let loaded = |name: &str, assigned: f64, known: bool| {
+        let mut cluster = cluster_json(name, "europe", &["up"]);
+        cluster["load"] = json!({ "assigned": assigned, "capacity": 1.0, "known": known });
+        cluster["targets"][0]["load"] = assigned.into();
+        cluster
+    };
+    let status = json!({ "clusters": [loaded("ams", 1.0, true), loaded("fra", 2.2, true), loaded("lhr", 2.2, false)] });
+    let page = render(&status, "");
+    assert_eq!(listed(&page, "cluster"), ["fra", "lhr", "ams"]);
+    assert!(row(&page, "cluster-ams").contains("</svg>up</span>"));
+    assert!(row(&page, "cluster-fra").contains("</svg>overloaded</span>"));
+    assert!(row(&page, "cluster-lhr").contains("</svg>may be overloaded</span>"));
+    assert!(row(&render(&status, "cluster=fra"), "node-fra-1").contains("</svg>overloaded</span>"));
+}
+
+#[test]
+fn backticks_in_messages_are_shown_as_code() {
+    let message = "run `steerdns clear`";
+    let mut status = outage();
+    status["clusters"][2]["targets"][0]["cause"] = message.into();
+    status["headline"] = message.into();
+    status["wrong"] = json!([{ "summary": message, "more": [message], "labels": { "cluster": "sin" } }]);
+    status["withdrawn"] = json!({ "since": "now", "who": "ana", "why": message });
+    status["fleet"] = json!({ "outside": message });
+    for query in ["", "cluster=sin"] {
+        let page = render(&status, query);
+        assert!(page.contains("run <code>steerdns clear</code>") && !page.contains('`'), "{page}");
+    }
+}
+
+#[test]
+fn problems_have_pages_and_a_search() {
+    let problem =
+        |n: u32| json!({ "alert": format!("P{n}"), "severity": "warning", "summary": format!("fault {n};") });
+    let status = json!({ "wrong": (1..=12).map(problem).collect::<Vec<_>>() });
+    let shown = |query: &str| {
+        let page = render(&status, query);
+        (1..=12).filter(|n| page.contains(&format!("fault {n};"))).collect::<Vec<u32>>()
+    };
+    assert_eq!(shown(""), [1, 2, 3, 4, 5]);
+    assert_eq!(shown("problems=3"), [11, 12]);
+    assert_eq!(shown("problem=warning+p7"), [7]);
+}
+
+#[test]
+fn unreachable_nameservers_come_first_and_differences_are_named() {
+    let servers = json!([
+        { "server": "ns1", "heard": true, "files": "a", "version": "0.2.0" },
+        { "server": "ns2", "heard": true, "files": "b", "lacks": 2, "version": "0.1.0" },
+        { "server": "ns3", "heard": false },
+    ]);
+    let page = render(&json!({ "fleet": { "differ": ["files"], "servers": servers } }), "");
+    let rows: Vec<&str> =
+        text_between(&page, "<section id=\"fleet\"", "</section>").split("<tbody").collect();
+    assert!(rows[1].contains("ns3") && rows[1].contains("never seen") && !rows[1].contains("different"));
+    assert!(rows[2].contains("this nameserver"), "{}", rows[2]);
+    assert!(rows[3].contains("0.1.0") && rows[3].contains("behind by 2 changes, different configuration"));
+}
+
+#[test]
+fn page_stays_small_when_500_clusters_and_5000_nodes_are_down() {
+    let names: Vec<String> = (0..500).map(|n| format!("c{n}")).collect();
+    let for_each = |make: fn(&str) -> Value| names.iter().map(|name| make(name)).collect::<Vec<_>>();
+    let status = parse_status(json!({
+        "clusters": for_each(|name| cluster_json(name, "europe", &["down"; 10])),
+        "services": for_each(|name| json!({ "service": format!("{name}.live.example.com.") })),
+        "overrides": for_each(|name| json!({ "target": name, "verdict": "drain" })),
+        "wrong": for_each(|name| json!({ "alert": "ClusterDown", "summary": name, "labels": { "cluster": name } })),
+    }));
+    let coverage =
+        |name: &String| ClusterCoverage { cluster: name.clone(), place: None, clients: 0.0, unused: None };
+    let map = Ok(CoverageMap { clusters: names.iter().map(coverage).collect(), ..empty_map() });
+    let mut data = DashboardData { status, map, ..empty_view() };
+    for (query, first) in [("", "c0"), ("page=2", "c25"), ("page=999", "c475"), ("q=refused", "c0")] {
+        data.params = DashboardParams::parse(query);
+        let page = render_dashboard(&data).into_string();
+        let clusters = listed(&page, "cluster");
+        assert_eq!((clusters.len(), clusters[0]), (25, first), "{query}");
+        assert!(page.len() < MAX_PAGE_BYTES, "{} bytes", page.len());
+        assert!(page.contains("Markers show 40 of 500 clusters"));
+    }
+}
