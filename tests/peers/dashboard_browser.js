@@ -79,13 +79,13 @@ async function testWithoutJavaScript(page) {
   await page.locator("#explain [name=name]").fill("play.live.example.com");
   await page.getByLabel("Client address").fill("175.139.142.7");
   await page.getByRole("button", { name: "Explain" }).click();
-  await page.getByText(/^(next|load)$/).waitFor();
+  await page.locator("#reason").getByText(/^(next|load)$/).waitFor();
   assert.deepEqual(await listRows(page, "cluster-table"), ["cdg", "fra", "lhr"], "a lookup keeps the filters");
   await screenshot(page, "no-javascript");
   await page.locator("#cluster-fra th a").click();
-  await page.locator("#nodes [name=state]").selectOption("problems");
+  await page.locator("#nodes [name=state]").selectOption("down");
   await page.getByRole("button", { name: "Filter" }).click();
-  await page.waitForURL(/state=problems/);
+  await page.waitForURL(/state=down/);
   assert.deepEqual(await listRows(page, "node-table"), ["fra-3"]);
 }
 
@@ -112,8 +112,8 @@ runTest(async () => {
     await page.locator("#cluster-sin").getByText("connect: refused").first().waitFor();
     await page.locator("#cluster-sin").getByText(/now (go to|served by) \w+ \(/).waitFor();
     await page.locator("#cluster-fra .health").getByText("partially down").waitFor();
-    await page.getByText(/^(next|load)$/).waitFor();
-    assert.deepEqual((await listRows(page, "cluster-table")).slice(0, 2), ["sin", "fra"]);
+    await page.locator("#reason").getByText(/^(next|load)$/).waitFor();
+    await page.locator("#cluster-table > thead + #cluster-sin + #cluster-fra").waitFor();
     assert.equal(await page.evaluate(() => document.activeElement.textContent), "fra");
     assert.match(await page.title(), /^\d+ problem/);
     await reviewPage(page, "light-dead");
