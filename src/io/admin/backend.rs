@@ -16,6 +16,7 @@ use steerdns_core::authority::impact::coverage_map::CoverageMap;
 use steerdns_core::base::metrics::Exposition;
 use steerdns_core::observability::alert::message::format_rfc3339;
 use steerdns_core::observability::explain::AnswerExplanation;
+use steerdns_core::observability::history::activity::ActivityIndex;
 use steerdns_core::observability::history::entry::HistoryPage;
 use steerdns_core::observability::series::view::{SeriesRequest, SeriesView};
 use steerdns_core::observability::status::{OverrideStatus, ServerStatus, TargetStatus};
@@ -72,6 +73,10 @@ pub trait AdminBackend: Send + Sync {
     /// Returns the latest `count` audit log entries, oldest first. They are returned as stored, because
     /// another release may have written them. Reads the disk.
     fn audit_entries(&self, count: usize) -> Result<Vec<Value>, AdminError>;
+
+    /// Returns the index of the events and node outages in this server's history. Reads a bounded amount from
+    /// the disk: only what was written since the previous call.
+    fn activity(&self) -> Result<Arc<ActivityIndex>, AdminError>;
 
     /// Returns a page of the history of this server or of another fleet member.
     async fn history(&self, request: HistoryRequest) -> Result<HistoryPage, AdminError>;

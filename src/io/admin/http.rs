@@ -90,6 +90,7 @@ mod tests {
     use steerdns_core::base::metrics::{Exposition, MetricKind};
     use steerdns_core::dns::wire::digest::HashedToken;
     use steerdns_core::observability::explain::AnswerExplanation;
+    use steerdns_core::observability::history::activity::ActivityIndex;
     use steerdns_core::observability::history::entry::HistoryPage;
     use steerdns_core::observability::series::store::SeriesStore;
     use steerdns_core::observability::series::view::{SeriesRequest, SeriesView};
@@ -179,6 +180,10 @@ mod tests {
 
         fn audit_entries(&self, count: usize) -> Result<Vec<Value>, AdminError> {
             Ok(vec![count.into()])
+        }
+
+        fn activity(&self) -> Result<Arc<ActivityIndex>, AdminError> {
+            Ok(Arc::default())
         }
 
         async fn history(&self, _: HistoryRequest) -> Result<HistoryPage, AdminError> {

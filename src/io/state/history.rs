@@ -30,17 +30,17 @@ const MAX_SEGMENT_BYTES: u64 = 2 << 20;
 const SECS_PER_DAY: u64 = 86_400;
 
 /// One file of the history.
-struct HistorySegment {
-    number: u32,
-    path: PathBuf,
-    size: u64,
+pub(super) struct HistorySegment {
+    pub(super) number: u32,
+    pub(super) path: PathBuf,
+    pub(super) size: u64,
     /// The file's modification time, as Unix time.
     mtime: Duration,
 }
 
 /// Lists the `NUMBER.jsonl` files in `directory` that hold the event history for outage reports, oldest
 /// first.
-fn list_segments(directory: &Path) -> io::Result<Vec<HistorySegment>> {
+pub(super) fn list_segments(directory: &Path) -> io::Result<Vec<HistorySegment>> {
     let entries = match fs::read_dir(directory) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         entries => entries?,

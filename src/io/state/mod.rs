@@ -12,6 +12,7 @@ mod evictions;
 mod failbacks;
 mod fleet;
 mod history;
+mod history_tail;
 mod journal;
 mod lock;
 mod memberships;
@@ -56,6 +57,7 @@ pub use fleet::{
     write_fleet_commands, write_fleet_state, write_fleet_sync,
 };
 pub use history::{HISTORY_DIR, MAX_HISTORY_BYTES, append_history, read_history_page};
+pub use history_tail::HistoryTail;
 pub use journal::{
     JOURNAL_FILE, StoredJournal, append_to_journal, back_up_legacy_journal, random_replica_seed,
     read_head_limit, read_journal, rewrite_journal, write_head_limit,

@@ -7,6 +7,7 @@ use std::time::Instant;
 use async_trait::async_trait;
 use serde_json::Value;
 
+use super::activity::ActivityCache;
 use super::withdrawal::{announce_server, withdraw_server};
 use super::world_map::WorldMapBuilder;
 use crate::context::ServerContext;
@@ -24,6 +25,7 @@ use steerdns_core::authority::plan::Plan;
 use steerdns_core::base::metrics::Exposition;
 use steerdns_core::health::overrides::NodeSelector;
 use steerdns_core::observability::explain::AnswerExplanation;
+use steerdns_core::observability::history::activity::ActivityIndex;
 use steerdns_core::observability::history::entry::HistoryPage;
 use steerdns_core::observability::series::view::{SeriesRequest, SeriesView};
 use steerdns_core::observability::status::{OverrideStatus, ServerStatus, TargetStatus};
@@ -51,6 +53,7 @@ pub(crate) struct ServerBackend {
     addresses: Vec<SocketAddr>,
     allowed_hosts: Vec<String>,
     authenticator: TokenAuthenticator,
+    activity: ActivityCache,
 }
 
 impl ServerBackend {
@@ -71,7 +74,8 @@ impl ServerBackend {
             move |failures| audit_log.record_invalid_tokens(failures),
         );
         let allowed_hosts = names.chain(nsid).collect();
-        ServerBackend { context, handle, world_map, addresses, allowed_hosts, authenticator }
+        let activity = ActivityCache::default();
+        ServerBackend { context, handle, world_map, addresses, allowed_hosts, authenticator, activity }
     }
 
     /// Executes an operator's change request (such as a reload, node override, record change, rollback or
@@ -215,6 +219,11 @@ impl AdminBackend for ServerBackend {
     /// Returns the latest `count` audit log entries, oldest first.
     fn audit_entries(&self, count: usize) -> Result<Vec<Value>, AdminError> {
         self.context.audit_log.read_recent(count)
+    }
+
+    /// Returns the index of the events and node outages in this server's history on disk.
+    fn activity(&self) -> Result<Arc<ActivityIndex>, AdminError> {
+        self.activity.read_index(&self.context.state_dir)
     }
 
     /// Returns a page of the event history behind `steerdns report`, from this server or from the fleet peer

@@ -1,6 +1,7 @@
 //! Starts the admin listener and the control socket. `backend` connects their routes to the server.
 #![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
+mod activity;
 pub(crate) mod audit_log;
 pub(crate) mod backend;
 mod withdrawal;

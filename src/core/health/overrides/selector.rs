@@ -81,6 +81,19 @@ impl NodeSelector {
         }
     }
 
+    /// Returns whether this selector (a pattern such as `cluster/node` or `region:name`) matches the node named
+    /// `node`, or without one the cluster itself. This is for display, where only names are available. An IP
+    /// address selector never matches.
+    pub fn matches_names(&self, cluster: &str, region: Option<&str>, node: Option<&str>) -> bool {
+        match self {
+            NodeSelector::Nodes { cluster: pattern, node: node_pattern } => {
+                glob_match(pattern, cluster) && node.is_none_or(|node| glob_match(node_pattern, node))
+            }
+            NodeSelector::Region(pattern) => region.is_some_and(|region| glob_match(pattern, region)),
+            NodeSelector::Address(_) => false,
+        }
+    }
+
     /// Returns whether the selector matches the node that `target` (an address under a health check) belongs
     /// to.
     pub fn matches_target(&self, inventory: &Inventory, target: &ProbeTarget) -> bool {

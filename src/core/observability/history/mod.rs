@@ -9,6 +9,7 @@
 //! An entry about an outage or a traffic shift holds its complete state. The last entry therefore wins, and a
 //! lost or deleted entry does not corrupt the others.
 
+pub mod activity;
 pub mod document;
 pub mod entry;
 pub mod outages;

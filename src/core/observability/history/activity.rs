@@ -1,0 +1,395 @@
+//! An in-memory index of a server's history log, for the dashboard's event list and health timeline. Each
+//! entry is added once, so a page view never parses the log again.
+
+use std::collections::{HashMap, HashSet, VecDeque};
+use std::ops::Range;
+use std::sync::Arc;
+
+use super::entry::{AuditSummary, HISTORY_HEARTBEAT_INTERVAL, HistoryEntry, HistoryEvent, TargetOutage};
+use super::outages::REMOVED_TARGET_NOTE;
+use crate::health::overrides::NodeSelector;
+
+/// How many events are kept, and separately how many reloads, overrides and starts, so that flapping nodes do
+/// not displace those from the timeline.
+const MAX_EVENTS: usize = 10_000;
+/// How many ended outages are kept. The timeline shows the time of older ones as unknown.
+const MAX_ENDED_OUTAGES: usize = 20_000;
+/// How many separate periods with a complete log are kept.
+const MAX_COVERED_PERIODS: usize = 1000;
+/// How long an event is listed, in ms. This is also how long the log is stored.
+const RETENTION_MS: u64 = 7 * 86_400_000;
+/// A longer time between two entries, in ms, is a gap in the log: three heartbeats are missing.
+const MAX_SILENCE_MS: u64 = 3 * 1000 * HISTORY_HEARTBEAT_INTERVAL.as_secs();
+/// How long after an occurrence the entry about it may be written, in ms.
+const MAX_ENTRY_DELAY_MS: u64 = 60_000;
+/// Audited changes that are not listed: commits and drills have events of their own, and dynamic records change
+/// too often.
+const UNLISTED_CHANGES: [&str; 4] = ["commit", "drill", "update", "challenge"];
+/// The kinds of events that the timeline marks.
+const MARKED_KINDS: [&str; 4] = ["reload", "commit", "override", "start"];
+
+/// Something that happened on the server, as the dashboard lists it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ActivityEvent {
+    /// The Unix time in milliseconds.
+    pub ms: u64,
+    /// The kind, as `steerdns events` or the audit log names it.
+    pub kind: String,
+    /// A one-line description.
+    pub message: String,
+    /// What the event is about.
+    pub subject: ActivitySubject,
+}
+
+/// What an [`ActivityEvent`] is about.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ActivitySubject {
+    /// The server as a whole.
+    Server,
+    /// The health of one of a node's addresses changed.
+    Health {
+        /// The cluster's key.
+        cluster: String,
+        /// The node's key.
+        node: String,
+        /// The new health status, such as `down`.
+        to: String,
+        /// Why the health check failed, or empty.
+        cause: String,
+    },
+    /// An override of these nodes was set, was cleared or expired.
+    Override(NodeSelector),
+    /// The alert with this name fired or resolved.
+    Alert(String),
+}
+
+impl ActivitySubject {
+    /// Returns the subject of an event about an override of `target`, such as `sin/sin-1`. Without a valid
+    /// target, the event is about the server as a whole.
+    pub fn from_override_target(target: Option<&str>) -> ActivitySubject {
+        let selector = target.and_then(|target| NodeSelector::parse(target).ok());
+        selector.map_or(ActivitySubject::Server, ActivitySubject::Override)
+    }
+}
+
+/// The cluster, node, address and health check that an outage is about.
+type OutageSubject = Arc<[String; 4]>;
+
+/// The recent events and node outages in one server's history log.
+#[derive(Clone, Debug, Default)]
+pub struct ActivityIndex {
+    /// Whether the newest part of the log has not been added yet.
+    pub is_behind: bool,
+    /// Oldest first.
+    events: VecDeque<Arc<ActivityEvent>>,
+    /// The events of [`MARKED_KINDS`], oldest first.
+    marks: VecDeque<Arc<ActivityEvent>>,
+    /// The outages that have not ended, with their start.
+    ongoing: HashMap<OutageSubject, u64>,
+    /// In the order in which they ended.
+    ended: VecDeque<(OutageSubject, Range<u64>)>,
+    /// The outages that were ongoing at `break_ms`, and have not been recorded again since.
+    interrupted: HashSet<OutageSubject>,
+    /// The time of the latest start or checkpoint, after which the log repeats all ongoing outages.
+    break_ms: u64,
+    /// The periods for which the log is complete, oldest first.
+    covered: VecDeque<Range<u64>>,
+    /// Outages before this time may have been discarded.
+    complete_since_ms: u64,
+}
+
+impl ActivityIndex {
+    /// Adds the next complete JSON lines of the server's history log. Skips lines that are corrupt.
+    pub fn add_lines(&mut self, lines: &[u8]) {
+        for line in lines.split(|byte| *byte == b'\n') {
+            if let Ok(entry) = serde_json::from_slice(line) {
+                self.add_entry(entry);
+            }
+        }
+    }
+
+    /// Adds the next entry of the server's history log.
+    fn add_entry(&mut self, HistoryEntry { ms, event }: HistoryEntry) {
+        let last_ms = self.covered.back().map_or(ms, |period| period.end);
+        match event {
+            HistoryEvent::Start => self.start_covered_period(last_ms, ms),
+            HistoryEvent::Dropped { since_ms, .. } => self.start_covered_period(since_ms.min(last_ms), ms),
+            HistoryEvent::Checkpoint => {
+                self.extend_covered_period(ms);
+                self.interrupt_outages(ms, ms);
+            }
+            HistoryEvent::Alive | HistoryEvent::Stop => self.extend_covered_period(ms),
+            HistoryEvent::Outage(outage) => {
+                self.extend_covered_period(ms);
+                self.add_outage(ms, *outage);
+            }
+            HistoryEvent::Change(change) => self.add_change(ms, *change),
+            HistoryEvent::Event { event_kind, what } => {
+                // The stored text is `override applied: TARGET KIND`, and there is no separate field.
+                let target = what.split(' ').nth(2).filter(|_| event_kind == "override");
+                let subject = ActivitySubject::from_override_target(target);
+                self.add_event(ActivityEvent { ms, kind: event_kind, message: what, subject });
+            }
+            HistoryEvent::Alert(alert) => {
+                let subject = ActivitySubject::Alert(alert.alert);
+                self.add_event(ActivityEvent { ms, kind: "alert".into(), message: alert.summary, subject });
+            }
+            _ => {}
+        }
+    }
+
+    /// Iterates over the events of the seven days before Unix time `now_ms`, newest first.
+    pub fn recent_events(&self, now_ms: u64) -> impl Iterator<Item = &ActivityEvent> {
+        let events = self.events.iter().rev().map(|event| &**event);
+        events.filter(move |event| event.ms >= now_ms.saturating_sub(RETENTION_MS))
+    }
+
+    /// Iterates over the reloads, Git commits, overrides and server starts, oldest first.
+    pub fn marks(&self) -> impl Iterator<Item = &ActivityEvent> {
+        self.marks.iter().map(|event| &**event)
+    }
+
+    /// Returns the outages of `node` in `cluster` that overlap `period`, in Unix milliseconds. A node has a
+    /// separate outage for each address and health check. An ongoing outage lasts until the end of `period`.
+    pub fn node_outages(&self, cluster: &str, node: &str, period: &Range<u64>) -> Vec<Range<u64>> {
+        let ended = self.ended.iter().map(|(subject, span)| (subject, span.clone()));
+        let ongoing = self.ongoing.iter().map(|(subject, since_ms)| (subject, *since_ms..period.end));
+        let outages = ended.chain(ongoing).filter(|(subject, span)| {
+            span.start < period.end && span.end > period.start && subject[1] == node && subject[0] == cluster
+        });
+        outages.map(|(_, span)| span).collect()
+    }
+
+    /// Returns whether the index has all outages for at least a part of `period`, in Unix milliseconds. It has
+    /// none for a time when the server was not running or its log is missing.
+    pub fn has_data_for(&self, period: &Range<u64>) -> bool {
+        let newest = self.covered.len().saturating_sub(1);
+        let overlaps = |(index, covered): (usize, &Range<u64>)| {
+            // The next heartbeat of a running server is not due yet.
+            let end = covered.end.saturating_add(if index == newest { MAX_SILENCE_MS } else { 0 });
+            covered.start < period.end && end >= period.start
+        };
+        period.start >= self.complete_since_ms && self.covered.iter().enumerate().rev().any(overlaps)
+    }
+
+    /// Records that the log broke off at Unix time `last_ms` and continues at `ms`, after a restart or after
+    /// entries were dropped.
+    fn start_covered_period(&mut self, last_ms: u64, ms: u64) {
+        self.interrupt_outages(last_ms, ms);
+        push_bounded(&mut self.covered, ms..ms, MAX_COVERED_PERIODS);
+    }
+
+    /// Records that the server was writing its log at Unix time `ms`. Leaves a gap if the previous entry is
+    /// much older or, because the clock was set back, much newer.
+    fn extend_covered_period(&mut self, ms: u64) {
+        match self.covered.back_mut() {
+            Some(period) if period.end.abs_diff(ms) <= MAX_SILENCE_MS => period.end = period.end.max(ms),
+            _ => {
+                push_bounded(&mut self.covered, ms..ms, MAX_COVERED_PERIODS);
+            }
+        }
+    }
+
+    /// Ends all ongoing outages at Unix time `last_ms`. Those that the log repeats continue from `resume_ms`.
+    fn interrupt_outages(&mut self, last_ms: u64, resume_ms: u64) {
+        let ongoing = std::mem::take(&mut self.ongoing);
+        self.interrupted = ongoing.keys().cloned().collect();
+        self.break_ms = resume_ms;
+        for (subject, since_ms) in ongoing {
+            self.end_outage(subject, since_ms..last_ms);
+        }
+    }
+
+    /// Stores an outage that lasted for `span`, and discards the oldest one if there are too many.
+    fn end_outage(&mut self, subject: OutageSubject, span: Range<u64>) {
+        if let Some((_, discarded)) = push_bounded(&mut self.ended, (subject, span), MAX_ENDED_OUTAGES) {
+            self.complete_since_ms = self.complete_since_ms.max(discarded.end);
+        }
+    }
+
+    /// Applies the state of an outage that was logged at Unix time `ms`. Adds an event if the outage has just
+    /// started or ended, but not if the entry only repeats or amends it.
+    fn add_outage(&mut self, ms: u64, outage: TargetOutage) {
+        let TargetOutage { cluster, node, address, check, cause, down_ms, up_ms, notes, .. } = outage;
+        let subject: OutageSubject = Arc::new([cluster, node, address, check]);
+        let known_since_ms = self.ongoing.remove(&subject);
+        let is_repeated = self.interrupted.remove(&subject) && down_ms < self.break_ms;
+        let since_ms = known_since_ms.unwrap_or(down_ms.max(self.break_ms));
+        if let Some(up_ms) = up_ms {
+            if !notes.iter().any(|note| note == REMOVED_TARGET_NOTE) {
+                self.add_event(health_event(up_ms, &subject, "up", String::new()));
+            }
+            self.end_outage(subject, since_ms..up_ms);
+            return;
+        }
+        if known_since_ms.is_none() && !is_repeated && ms.saturating_sub(down_ms) <= MAX_ENTRY_DELAY_MS {
+            self.add_event(health_event(down_ms, &subject, "down", cause));
+        }
+        self.ongoing.insert(subject, since_ms);
+    }
+
+    /// Adds an event for a change that the audit log recorded at Unix time `ms`, with its user and reason,
+    /// unless the change was rejected.
+    fn add_change(&mut self, ms: u64, change: AuditSummary) {
+        if !change.done || UNLISTED_CHANGES.contains(&change.what.as_str()) {
+            return;
+        }
+        // The parameters are sorted by key, so only `yes` follows the reason, which is free text.
+        let (parameters, reason) =
+            change.parameters.split_once("why=").unwrap_or((change.parameters.as_str(), ""));
+        let message = match reason.trim_end_matches(" yes=true") {
+            "" => format!("{} (by {})", change.outcome, change.who),
+            reason => format!("{} (by {}: {reason})", change.outcome, change.who),
+        };
+        let target = parameters.split(' ').find_map(|parameter| parameter.strip_prefix("target="));
+        let subject = ActivitySubject::from_override_target(target.filter(|_| change.what == "override"));
+        if subject != ActivitySubject::Server && !parameters.contains("verdict=clear") {
+            // The same override was logged a moment ago without its user and reason.
+            for events in [&mut self.events, &mut self.marks] {
+                let age = events
+                    .iter()
+                    .rev()
+                    .take_while(|event| event.ms.abs_diff(ms) <= MAX_ENTRY_DELAY_MS)
+                    .position(|event| {
+                        event.subject == subject && event.message.starts_with("override applied")
+                    });
+                if let Some(age) = age {
+                    events.remove(events.len() - 1 - age);
+                }
+            }
+        }
+        self.add_event(ActivityEvent { ms, kind: change.what, message, subject });
+    }
+
+    /// Appends `event` to the event list, and to the timeline's marks if it is of such a kind.
+    fn add_event(&mut self, event: ActivityEvent) {
+        let event = Arc::new(event);
+        if MARKED_KINDS.contains(&event.kind.as_str()) {
+            push_bounded(&mut self.marks, Arc::clone(&event), MAX_EVENTS);
+        }
+        push_bounded(&mut self.events, event, MAX_EVENTS);
+    }
+}
+
+/// Appends `item` to `queue`. If that makes the queue longer than `limit`, removes and returns the oldest item.
+fn push_bounded<T>(queue: &mut VecDeque<T>, item: T, limit: usize) -> Option<T> {
+    queue.push_back(item);
+    if queue.len() > limit { queue.pop_front() } else { None }
+}
+
+/// Returns the event for a node address whose health status changed to `to` at Unix time `ms`. `cause` is the
+/// error of the health check, or empty.
+fn health_event(
+    ms: u64,
+    [cluster, node, address, check]: &[String; 4],
+    to: &str,
+    cause: String,
+) -> ActivityEvent {
+    let suffix = if cause.is_empty() { String::new() } else { format!(": {cause}") };
+    ActivityEvent {
+        ms,
+        kind: "verdict".into(),
+        message: format!("{cluster}/{node} {address} (health check \"{check}\") is {to}{suffix}"),
+        subject: ActivitySubject::Health {
+            cluster: cluster.clone(),
+            node: node.clone(),
+            to: to.into(),
+            cause,
+        },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns an index of these entries, each with its time in ms.
+    fn index_of(entries: impl IntoIterator<Item = (u64, HistoryEvent)>) -> ActivityIndex {
+        let mut index = ActivityIndex::default();
+        for (ms, event) in entries {
+            index.add_lines(&HistoryEntry { ms, event }.to_json_line());
+        }
+        index
+    }
+
+    /// Returns an entry about an outage of the node `sin/sin-1`.
+    fn outage(down_ms: u64, up_ms: Option<u64>, notes: &[&str]) -> HistoryEvent {
+        HistoryEvent::Outage(Box::new(TargetOutage {
+            cluster: "sin".into(),
+            node: "sin-1".into(),
+            down_ms,
+            up_ms,
+            notes: notes.iter().map(ToString::to_string).collect(),
+            ..TargetOutage::default()
+        }))
+    }
+
+    /// Returns the times of all events, newest first.
+    fn event_times(index: &ActivityIndex) -> Vec<u64> {
+        index.recent_events(0).map(|event| event.ms).collect()
+    }
+
+    #[test]
+    fn outage_is_listed_once_across_amendments_checkpoints_and_restarts() {
+        let index = index_of([
+            (1000, HistoryEvent::Start),
+            (2000, outage(2000, None, &[])),
+            (2100, outage(2000, None, &["amended"])),
+            (3000, HistoryEvent::Checkpoint),
+            (3000, outage(2000, None, &[])),
+            (4000, HistoryEvent::Stop),
+            (9000, HistoryEvent::Start),
+            (9001, outage(2001, None, &[])),
+            (9500, outage(2001, Some(9500), &[])),
+        ]);
+        assert_eq!(event_times(&index), [9500, 2000]);
+        assert_eq!(index.node_outages("sin", "sin-1", &(0..10_000)), [2000..3000, 3000..4000, 9000..9500]);
+        let covered = [0..1000, 1000..2000, 5000..8000, 9600..10_000, 50_000..60_000];
+        assert_eq!(covered.map(|period| index.has_data_for(&period)), [false, true, false, true, false]);
+    }
+
+    #[test]
+    fn removed_node_is_not_listed_as_recovered() {
+        let index = index_of([
+            (2000, outage(2000, None, &[])),
+            (3000, outage(2000, Some(3000), &[REMOVED_TARGET_NOTE])),
+        ]);
+        assert_eq!(event_times(&index), [2000]);
+    }
+
+    #[test]
+    fn override_is_listed_once_with_its_user_and_reason_despite_a_corrupt_line() {
+        let mut index = ActivityIndex::default();
+        index.add_lines(
+            br#"{"ms":1,"kind":"event","of":"override","what":"override applied: sin/sin-1 drain"}
+{"ms":2,"kind":"cha
+{"ms":3,"kind":"change","who":"ana","from":"uid 0","what":"override","asked":"for=1h target=sin/sin-1 verdict=drain why=not target=fra yes=true","done":true,"outcome":"sin/sin-1: drain for 1h"}
+{"ms":4,"kind":"change","who":"ana","from":"uid 0","what":"reload","asked":"","done":false,"outcome":"invalid"}
+"#,
+        );
+        let expected = ActivityEvent {
+            ms: 3,
+            kind: "override".into(),
+            message: "sin/sin-1: drain for 1h (by ana: not target=fra)".into(),
+            subject: ActivitySubject::Override(NodeSelector::parse("sin/sin-1").unwrap()),
+        };
+        assert_eq!(index.recent_events(0).collect::<Vec<_>>(), [&expected]);
+        assert_eq!(index.marks().collect::<Vec<_>>(), [&expected]);
+        assert_eq!(index.recent_events(RETENTION_MS + 4).count(), 0);
+    }
+
+    #[test]
+    fn flapping_node_neither_grows_the_index_nor_displaces_marks() {
+        let mut index =
+            index_of([(0, HistoryEvent::Event { event_kind: "start".into(), what: "started".into() })]);
+        for ms in (0..MAX_ENDED_OUTAGES as u64 + 10).map(|flap| flap * 10) {
+            index.add_entry(HistoryEntry { ms, event: outage(ms, Some(ms + 5), &[]) });
+        }
+        assert_eq!(
+            (index.events.len(), index.ended.len(), index.marks().count()),
+            (MAX_EVENTS, MAX_ENDED_OUTAGES, 1)
+        );
+        assert!(!index.has_data_for(&(50..60)), "a discarded outage must not appear as healthy time");
+        assert!(index.has_data_for(&(100..110)));
+    }
+}
