@@ -25,6 +25,7 @@ mod cookies;
 #[cfg(target_os = "linux")]
 mod daemons;
 mod dashboard_browser;
+mod dashboard_graphs;
 mod differential;
 mod differential_load;
 mod dnssec;

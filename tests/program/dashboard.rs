@@ -139,6 +139,7 @@ fn untrusted_text_is_html_escaped() {
         map: Err(payload.into()),
         explanation: Some(explanation),
         events: vec![json!({ "at": payload, "kind": payload, "what": payload })],
+        recorded: Default::default(),
         drill: Some(
             serde_json::from_value(
                 json!({ "state": "over", "why": payload, "addresses": [{ "address": payload }] }),
@@ -177,6 +178,7 @@ fn empty_view() -> DashboardData {
         map: Err("no map".into()),
         explanation: None,
         events: Vec::new(),
+        recorded: Default::default(),
         drill: None,
         timestamp,
     }

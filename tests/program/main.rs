@@ -11,6 +11,7 @@ mod cli_basics;
 mod compat;
 mod content_steering;
 mod dashboard;
+mod dashboard_graphs;
 mod demo;
 mod diff;
 mod encrypted;

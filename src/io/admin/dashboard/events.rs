@@ -1,15 +1,22 @@
-//! Renders the dashboard section for events.
+//! Renders the dashboard section for events. The most recent come from the server's event buffer, and earlier
+//! ones from its history on disk, so the list survives a restart.
+
+use std::time::Duration;
 
 use maud::{Markup, html};
 use serde_json::Value;
 
 use super::format::{date_part, json_str, render_message, time_part};
+use super::graphs::is_override_of;
 use super::{DashboardData, render_heading};
+use steerdns_core::observability::alert::message::{format_rfc3339, parse_rfc3339};
+use steerdns_core::observability::history::activity::{ActivityEvent, ActivitySubject};
+use steerdns_core::observability::history::period::saturating_millis;
 use steerdns_core::observability::status::ClusterStatus;
 
-/// How many recent events the dashboard reads.
+/// How many recent events the dashboard reads from memory.
 pub const MAX_DASHBOARD_EVENTS: usize = 2000;
-/// How many rows are displayed.
+/// How many rows a page of the list has.
 const MAX_ROWS: usize = 25;
 
 /// Nodes of one cluster share a row if their verdicts change within this time for the same reason.
@@ -38,60 +45,158 @@ pub fn is_minor_verdict_change(event: &Value) -> bool {
     event["kind"] == "verdict" && is_minor(&event["from"]) && is_minor(&event["to"])
 }
 
-/// Returns whether two events belong in the same dashboard row: both are health changes in the same cluster,
-/// to the same state, with a similar cause, and close in time.
-fn is_same_group(one: &Value, other: &Value) -> bool {
-    // An ID is the event's time in milliseconds, or slightly more.
-    let apart_ms = one["id"].as_u64().zip(other["id"].as_u64()).map_or(0, |(one, other)| one.abs_diff(other));
-    let is_alike = ["kind", "cluster", "to"].iter().all(|key| one[key] == other[key]);
-    let cause = |event: &Value| strip_digits(json_str(&event["cause"]));
-    one["kind"] == "verdict" && apart_ms < GROUPING_WINDOW_MS && is_alike && cause(one) == cause(other)
-}
-
 /// Removes the digits from a failure cause, so that `no answer within 1883 ms` equals the same cause with
 /// another duration.
 pub fn strip_digits(cause: &str) -> String {
     cause.chars().filter(|c| !c.is_ascii_digit()).collect()
 }
 
-/// Groups server events into dashboard rows, newest first, so that similar health changes in one cluster
-/// share a row. Omits redundant alerts and health changes between `up`, `suspect` and `unknown`.
-fn group_events(events: &[Value]) -> Vec<Vec<&Value>> {
-    let mut groups: Vec<Vec<&Value>> = Vec::new();
-    let is_redundant =
-        |event: &Value| event["kind"] == "alert" && REDUNDANT_ALERTS.contains(&json_str(&event["alert"]));
-    for event in events.iter().rev().filter(|event| !is_minor_verdict_change(event) && !is_redundant(event)) {
-        match groups.iter().position(|group| is_same_group(group[0], event)) {
-            Some(index) => groups[index].push(event),
-            None if groups.len() == MAX_ROWS => break,
-            None => groups.push(vec![event]),
+/// Renders one page of the dashboard's list of events, newest first: for the whole server, or those that concern
+/// `cluster`. Omits minor health changes, such as a node that was only briefly suspected of being down.
+pub(super) fn render_events(data: &DashboardData, cluster: Option<&ClusterStatus>) -> Markup {
+    let now_ms = parse_rfc3339(&data.timestamp).map_or(0, saturating_millis);
+    let buffered: Vec<ActivityEvent> =
+        data.events.iter().rev().filter(|event| !is_minor_verdict_change(event)).map(parse_event).collect();
+    // The history also has the buffered events, so it is used only for the time before them.
+    let buffered_since_ms = data.events.first().map_or(u64::MAX, event_time_ms);
+    let stored = data.recorded.activity.iter().flat_map(|activity| activity.recent_events(now_ms));
+    let events = buffered.iter().chain(stored.filter(|event| event.ms < buffered_since_ms));
+    let page = usize::from(data.params.get("events").parse::<u16>().unwrap_or(1).max(1));
+    let (groups, has_older) = group_events(events.filter(|event| is_listed(event, cluster)), page * MAX_ROWS);
+    // A page beyond the end shows the last one.
+    let page = page.min(groups.len().div_ceil(MAX_ROWS).max(1));
+    let rows: Vec<(String, &Vec<&ActivityEvent>)> = groups[(page - 1) * MAX_ROWS..]
+        .iter()
+        .map(|group| (format_rfc3339(Duration::from_millis(group[0].ms)), group))
+        .collect();
+    let page_url =
+        |page: usize| format!("{}#events", data.params.url_with(&[("events", page.to_string().as_str())]));
+    html! {
+        (render_heading("Recent events", "/events?format=json"))
+        @match &data.recorded.activity {
+            Err(message) => { p.refused { "Earlier events and node timelines are unavailable: " (render_message(message)) } }
+            Ok(activity) => {
+                @if activity.is_behind { p.quiet { "The history is still loading. Refresh the page to see the rest." } }
+            }
+        }
+        @if rows.is_empty() { p.quiet { "No events in the last 7 days. Nodes that were only briefly suspect are not shown." } }
+        ol.events {
+            @for (index, (timestamp, group)) in rows.iter().enumerate() {
+                @if index == 0 || date_part(&rows[index - 1].0) != date_part(timestamp) {
+                    li.event-day { (date_part(timestamp)) " (UTC)" }
+                }
+                li {
+                    time datetime=(timestamp) { (time_part(timestamp)) }
+                    span.kind { (kind_label(&group[0].kind)) }
+                    span { (render_message(&describe_group(group))) }
+                }
+            }
+        }
+        @if page > 1 || has_older {
+            nav.event-pages aria-label="Pages of events" {
+                @if page > 1 { a #newer-events data-view href=(page_url(page - 1)) { "Newer events" } }
+                @if has_older { a #older-events data-view href=(page_url(page + 1)) { "Older events" } }
+            }
         }
     }
-    groups
 }
 
-/// Returns the text of the dashboard row for `group`, which is one event or several similar health changes.
-/// For an operator's override, it includes who set it and why.
-fn describe_group(group: &[&Value]) -> String {
-    let event = group[0];
-    if group.len() > 1 {
-        return describe_verdict_changes(group);
-    }
+/// Returns the Unix time in milliseconds of an event from `/events`.
+fn event_time_ms(event: &Value) -> u64 {
+    // An ID is the event's time in milliseconds, or slightly more.
+    parse_rfc3339(json_str(&event["at"])).map(saturating_millis).or(event["id"].as_u64()).unwrap_or(0)
+}
+
+/// Converts an event from `/events` to the form that events from the history have. The message of an
+/// operator's override includes who set it and why.
+fn parse_event(event: &Value) -> ActivityEvent {
+    let text = |key: &str| json_str(&event[key]).to_owned();
     // Non-breaking spaces around an arrow.
-    let message = json_str(&event["what"]).replace(" -> ", "\u{a0}→\u{a0}");
-    match (event["kind"] == "override", json_str(&event["who"]), json_str(&event["why"])) {
-        (true, who, reason) if !who.is_empty() => format!("{message} (set by {who}: {reason})"),
-        _ => message,
+    let mut message = json_str(&event["what"]).replace(" -> ", "\u{a0}→\u{a0}");
+    if event["kind"] == "override" && !json_str(&event["who"]).is_empty() {
+        message = format!("{message} (set by {}: {})", text("who"), text("why"));
+    }
+    let subject = match json_str(&event["kind"]) {
+        "verdict" => ActivitySubject::Health {
+            cluster: text("cluster"),
+            node: text("node"),
+            to: text("to"),
+            cause: text("cause"),
+        },
+        "override" => ActivitySubject::from_override_target(event["target"].as_str()),
+        "alert" => ActivitySubject::Alert(text("alert")),
+        _ => ActivitySubject::Server,
+    };
+    ActivityEvent { ms: event_time_ms(event), kind: text("kind"), message, subject }
+}
+
+/// Returns whether the dashboard lists `event`. It omits alerts that repeat another event. The detail view of
+/// `cluster` lists only the events about that cluster, configuration changes and server starts.
+fn is_listed(event: &ActivityEvent, cluster: Option<&ClusterStatus>) -> bool {
+    match (&event.subject, cluster) {
+        (ActivitySubject::Alert(name), _) if REDUNDANT_ALERTS.contains(&name.as_str()) => false,
+        (_, None) => true,
+        (ActivitySubject::Health { cluster: name, .. }, Some(cluster)) => **name == *cluster.cluster,
+        (ActivitySubject::Override(selector), Some(cluster)) => is_override_of(selector, cluster, None),
+        (_, Some(cluster)) => {
+            let mut words = event.message.split(|c: char| !c.is_alphanumeric() && c != '-' && c != '_');
+            ["start", "reload", "commit"].contains(&event.kind.as_str())
+                || words.any(|word| word == &*cluster.cluster)
+        }
     }
 }
 
-/// Summarizes a group of similar node health events in one cluster, such as `sin-1, sin-2 and sin-3 in sin
-/// are down: connect: refused`.
-fn describe_verdict_changes(group: &[&Value]) -> String {
-    let mut nodes: Vec<&str> = group.iter().map(|event| json_str(&event["node"])).collect();
+/// Groups `events`, which are ordered newest first, into at most `max_rows` dashboard rows, so that similar
+/// health changes in one cluster share a row. Also returns whether there are further rows.
+fn group_events<'e>(
+    events: impl Iterator<Item = &'e ActivityEvent>,
+    max_rows: usize,
+) -> (Vec<Vec<&'e ActivityEvent>>, bool) {
+    let (mut groups, mut has_more) = (Vec::<Vec<&ActivityEvent>>::new(), false);
+    for event in events {
+        let is_close = |first: &ActivityEvent| first.ms.abs_diff(event.ms) < GROUPING_WINDOW_MS;
+        let age = groups
+            .iter()
+            .rev()
+            .take_while(|group| is_close(group[0]))
+            .position(|group| is_similar_health_change(group[0], event));
+        match age.map(|age| groups.len() - 1 - age) {
+            Some(index) => groups[index].push(event),
+            None if groups.len() < max_rows => groups.push(vec![event]),
+            // The rows so far may still gain nodes.
+            None if groups.last().is_some_and(|group| is_close(group[0])) => has_more = true,
+            None => return (groups, true),
+        }
+    }
+    (groups, has_more)
+}
+
+/// Returns whether two events are both health changes in the same cluster, to the same state, and with a
+/// similar cause.
+fn is_similar_health_change(one: &ActivityEvent, other: &ActivityEvent) -> bool {
+    match (&one.subject, &other.subject) {
+        (
+            ActivitySubject::Health { cluster, to, cause, .. },
+            ActivitySubject::Health { cluster: other_cluster, to: other_to, cause: other_cause, .. },
+        ) => cluster == other_cluster && to == other_to && strip_digits(cause) == strip_digits(other_cause),
+        _ => false,
+    }
+}
+
+/// Returns the text of the dashboard row for `group`, which is one event, or several similar health changes in
+/// one cluster: `sin-1, sin-2 and sin-3 in sin are down: connect: refused`.
+fn describe_group(group: &[&ActivityEvent]) -> String {
+    let (ActivitySubject::Health { cluster, to, cause, .. }, 2..) = (&group[0].subject, group.len()) else {
+        return group[0].message.clone();
+    };
+    let mut nodes: Vec<&str> = Vec::new();
+    for event in group {
+        if let ActivitySubject::Health { node, .. } = &event.subject {
+            nodes.push(node);
+        }
+    }
     nodes.sort_unstable();
     nodes.dedup();
-    let [cluster, to, cause] = ["cluster", "to", "cause"].map(|key| json_str(&group[0][key]));
     let subject = match &nodes[..] {
         [one] => format!("{cluster}/{one} is"),
         [all @ .., last] if nodes.len() <= MAX_NAMED_NODES => {
@@ -99,7 +204,7 @@ fn describe_verdict_changes(group: &[&Value]) -> String {
         }
         all => format!("{} nodes in {cluster} are", all.len()),
     };
-    match (to, cause) {
+    match (to.as_str(), cause.as_str()) {
         ("up", _) => format!("{subject} up again"),
         (to, "") => format!("{subject} {to}"),
         (to, cause) => format!("{subject} {to}: {cause}"),
@@ -114,26 +219,5 @@ fn kind_label(kind: &str) -> &str {
         "vantage" => "network",
         "refused" => "rejected",
         other => other,
-    }
-}
-
-/// Renders the dashboard's list of recent server events. Omits minor health changes, such as a node that was
-/// only briefly suspected of being down.
-pub(super) fn render_events(data: &DashboardData, _cluster: Option<&ClusterStatus>) -> Markup {
-    let events = &data.events;
-    let groups = group_events(events);
-    html! {
-        (render_heading("Recent events", "/events?format=json"))
-        @if groups.is_empty() { p.quiet { @if events.is_empty() { "No events." } @else { "No significant events. Nodes that were only briefly suspect are not shown." } } }
-        ol.events {
-            @for group in groups {
-                @let timestamp = json_str(&group[0]["at"]);
-                li {
-                    time datetime=(timestamp) title=(date_part(timestamp)) { (time_part(timestamp)) }
-                    span.kind { (kind_label(json_str(&group[0]["kind"]))) }
-                    span { (render_message(&describe_group(&group))) }
-                }
-            }
-        }
     }
 }

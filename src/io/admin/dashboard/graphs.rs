@@ -1,21 +1,101 @@
-//! Renders the dashboard's graphs and health timelines.
+//! Renders the dashboard's graphs and health timelines as SVG, so that they need no JavaScript. `graphs.js`
+//! only adds a cursor that shows the values of each step.
+//!
+//! ```text
+//! /series --> panels: what each graph shows --> chart: plot, legend and table <-- axes
+//!        \--> timeline: health strips <-- /history --> marks: reloads, overrides and starts
+//! ```
+
+mod axes;
+mod chart;
+mod marks;
+mod panels;
+mod timeline;
+
+use std::sync::Arc;
+use std::time::Duration;
 
 use maud::{Markup, html};
 
-use super::DashboardData;
+pub(super) use self::marks::is_override_of;
+pub(super) use self::timeline::{render_cluster_timeline, render_node_timeline};
+
+use self::axes::TimeAxis;
+use self::chart::render_chart;
+use super::format::format_duration;
+use super::{DashboardData, DashboardParams, render_heading};
+use crate::admin::backend::AdminBackend;
+use crate::admin::error::AdminError;
+use steerdns_core::observability::history::activity::ActivityIndex;
+use steerdns_core::observability::series::store::{SeriesRange, SeriesStore};
+use steerdns_core::observability::series::view::{ClusterSeries, SeriesRequest, SeriesView};
 use steerdns_core::observability::status::ClusterStatus;
 
-/// Renders the sections with graphs and timelines: for the whole server, or for the detail view of `cluster`.
-pub(super) fn render_graphs(_data: &DashboardData, _cluster: Option<&ClusterStatus>) -> Markup {
-    html! {}
+/// What the server has recorded about the past, for the dashboard's graphs, timelines and event list.
+#[derive(Debug)]
+pub struct RecordedData {
+    /// The time series for the selected period.
+    pub series: SeriesView,
+    /// The events and node outages in the history on disk, or why it cannot be read.
+    pub activity: Result<Arc<ActivityIndex>, String>,
 }
 
-/// Renders the health timeline in a cluster's row of the cluster list.
-pub(super) fn render_cluster_timeline(_data: &DashboardData, _cluster: &ClusterStatus) -> Markup {
-    html! {}
+impl Default for RecordedData {
+    /// Returns the data of a server that has recorded nothing.
+    fn default() -> RecordedData {
+        let series = SeriesView::new(&SeriesStore::default(), &SeriesRequest::default(), Duration::ZERO);
+        RecordedData { series, activity: Ok(Arc::default()) }
+    }
 }
 
-/// Renders the health timeline in a node's row of a cluster's detail view.
-pub(super) fn render_node_timeline(_data: &DashboardData, _cluster: &ClusterStatus, _node: &str) -> Markup {
-    html! {}
+impl RecordedData {
+    /// Collects the time series and history for the period and cluster in the dashboard's URL. An unknown
+    /// period selects the last hour, and an unknown cluster selects all. Reads the disk.
+    pub(crate) fn collect(
+        backend: &dyn AdminBackend,
+        params: &DashboardParams,
+    ) -> Result<RecordedData, AdminError> {
+        let range = SeriesRange::parse(params.get("range")).unwrap_or_default();
+        let cluster = Some(params.get("cluster")).filter(|name| !name.is_empty()).map(str::to_owned);
+        let series = backend
+            .series(&SeriesRequest { range, cluster })
+            .or_else(|_| backend.series(&SeriesRequest { range, cluster: None }))?;
+        Ok(RecordedData { series, activity: backend.activity().map_err(|error| error.message) })
+    }
+
+    /// Returns the time series of the cluster `name`, or `None` if nothing was recorded for it in the period.
+    fn find_cluster(&self, name: &str) -> Option<&ClusterSeries> {
+        self.series.clusters.iter().find(|series| *series.cluster == *name)
+    }
+}
+
+/// Renders the dashboard section with graphs and health timelines: for the whole server, or for the detail
+/// view of `cluster`.
+pub(super) fn render_graphs(data: &DashboardData, cluster: Option<&ClusterStatus>) -> Markup {
+    let view = &data.recorded.series;
+    let axis = TimeAxis::from_view(view);
+    let (answers, others) = match cluster {
+        Some(cluster) => panels::build_cluster_charts(data, &cluster.cluster),
+        None => panels::build_server_charts(data),
+    };
+    let filter = cluster.map_or_else(String::new, |cluster| format!("&cluster={}", cluster.cluster));
+    html! {
+        section #graphs {
+            div.graph-head {
+                (render_heading("Traffic and health", &format!("/series?range={}{filter}", view.range.name())))
+                p.small { "Last " (view.range.name()) " in steps of " (format_duration(view.step_s)) ", times in UTC" }
+                nav.graph-ranges aria-label="Period of the graphs" {
+                    @for (range, label) in SeriesRange::ALL.into_iter().zip(["Hour", "Day", "Week"]) {
+                        a data-view href={ (data.params.url_with(&[("range", range.name())])) "#graphs" }
+                            aria-current=[(range == view.range).then_some("true")] { (label) }
+                    }
+                }
+            }
+            (render_chart(&answers, axis, &marks::render_chart_marks(data, cluster)))
+            (timeline::render_timelines(data, cluster))
+            div.graph-row {
+                @for chart in &others { (render_chart(chart, axis, &html! {})) }
+            }
+        }
+    }
 }

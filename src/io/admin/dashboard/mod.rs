@@ -34,6 +34,7 @@ use maud::{DOCTYPE, Markup, html};
 use serde_json::Value;
 
 pub use self::events::{MAX_DASHBOARD_EVENTS, is_minor_verdict_change, strip_digits};
+pub use self::graphs::RecordedData;
 pub use self::params::DashboardParams;
 pub use self::players::format_throughput;
 pub use self::report::render_report_html;
@@ -69,6 +70,8 @@ pub struct DashboardData {
     pub explanation: Option<Result<Value, String>>,
     /// `/events`, oldest first.
     pub events: Vec<Value>,
+    /// `/series` and `/history`
+    pub recorded: RecordedData,
     /// `/drill`, or `None` if no drill has run.
     pub drill: Option<DrillStatus>,
     /// When the data was collected (RFC 3339).

@@ -28,6 +28,8 @@ const VIEW_KEYS: [&str; 13] = [
     "type",
     // The period of the graphs and timelines.
     "range",
+    // The page of the list of events.
+    "events",
 ];
 /// The length at which a value is truncated, because every link repeats it. A domain name and a record type
 /// fit.

@@ -15,7 +15,8 @@ use super::read::run_with_permit;
 use crate::admin::authorization::ReadAccess;
 use crate::admin::backend::SharedBackend;
 use crate::admin::dashboard::{
-    CSP, DashboardData, DashboardParams, MAX_DASHBOARD_EVENTS, SCRIPT, STYLESHEET, render_dashboard,
+    CSP, DashboardData, DashboardParams, MAX_DASHBOARD_EVENTS, RecordedData, SCRIPT, STYLESHEET,
+    render_dashboard,
 };
 use crate::admin::explain_request::ExplainRequest;
 use crate::admin::problem::ApiError;
@@ -73,6 +74,7 @@ async fn get_dashboard(
             explanation,
             status: backend.status(),
             events: events.iter().filter_map(|event| serde_json::from_str(&event.json).ok()).collect(),
+            recorded: RecordedData::collect(&*backend, &params)?,
             drill,
             timestamp: format_rfc3339(unix_now()),
             params,
@@ -84,7 +86,10 @@ async fn get_dashboard(
         (header::REFERRER_POLICY, "no-referrer"),
         (header::CACHE_CONTROL, "no-store"),
     ];
-    Ok((headers, render_dashboard(&data.await?).into_string()).into_response())
+    // Rendering the graphs takes too long for the thread that also handles operators' commands.
+    let data = data.await?;
+    let page = run_with_permit(&disk_permits, move || Ok(render_dashboard(&data).into_string())).await?;
+    Ok((headers, page).into_response())
 }
 
 /// Returns what `/explain` responds for the name entered on the dashboard, or the error message to show.

@@ -1,0 +1,180 @@
+//! Selects the time series, labels and colors of each of the dashboard's graphs.
+
+use std::collections::HashMap;
+
+use super::chart::{ChartLayer, ChartQuantity, ChartShape, ChartSpec};
+use crate::admin::dashboard::DashboardData;
+use crate::admin::dashboard::map::assign_hues;
+use steerdns_core::observability::series::view::{ClusterSeries, RcodeSeries, SeriesView};
+
+/// How many areas the graph of answers has at most. With more clusters, the last area combines the smallest.
+const MAX_STACKED_AREAS: usize = 9;
+/// The number of hues that the style sheet defines.
+const HUE_COUNT: usize = 12;
+/// The number of shades of each hue, which distinguish clusters that have the same color on the map.
+const SHADE_COUNT: usize = 3;
+
+/// Returns the graphs for the whole server: the main graph of answers by cluster, and the smaller graphs of
+/// response codes, healthy nodes and probe latency.
+pub(super) fn build_server_charts(data: &DashboardData) -> (ChartSpec, Vec<ChartSpec>) {
+    let view = &data.recorded.series;
+    let (largest, rest) = split_largest_clusters(&view.clusters);
+    let colors = choose_colors(data, largest.iter().map(|series| &*series.cluster));
+    let mut layers = Vec::new();
+    for (series, color) in largest.into_iter().zip(&colors) {
+        let mut layer = new_layer(&series.cluster, color, ChartShape::Area, &sum_answers(view, &[series]));
+        let is_configured = data.status.clusters.iter().any(|cluster| cluster.cluster == series.cluster);
+        layer.link = is_configured.then(|| data.params.cluster_url(&series.cluster));
+        layers.push(layer);
+    }
+    if !rest.is_empty() {
+        let label = format!("{} other clusters", rest.len());
+        layers.push(new_layer(&label, "graph-muted", ChartShape::Area, &sum_answers(view, &rest)));
+    }
+    let mut latency = build_latency_chart(&view.probe_ms);
+    if view.clusters.len() > 1 {
+        let slowest =
+            |step: usize| view.clusters.iter().filter_map(|series| series.probe_ms[step]).reduce(f32::max);
+        let values: Vec<Option<f32>> = (0..view.probe_ms.len()).map(slowest).collect();
+        latency.layers.push(new_layer("slowest cluster", "graph-warn", ChartShape::Line, &values));
+    }
+    let others = vec![
+        build_rcode_chart(&view.responses),
+        build_nodes_chart(&view.healthy_nodes, &view.nodes),
+        latency,
+    ];
+    (new_chart("graph-answers", "Answers per second by cluster", layers), others)
+}
+
+/// Returns the graphs for the cluster `name`: the main graph of its answers, and the smaller graphs of its
+/// healthy nodes and probe latency.
+pub(super) fn build_cluster_charts(data: &DashboardData, name: &str) -> (ChartSpec, Vec<ChartSpec>) {
+    let (answers, healthy, nodes, probe_ms) = data
+        .recorded
+        .find_cluster(name)
+        .map(|series| (&*series.answers_per_s, &*series.healthy_nodes, &*series.nodes, &*series.probe_ms))
+        .unwrap_or_default();
+    let layer = new_layer(name, &choose_colors(data, [name])[0], ChartShape::Area, answers);
+    let others = vec![build_nodes_chart(healthy, nodes), build_latency_chart(probe_ms)];
+    (new_chart("graph-answers", "Answers per second", vec![layer]), others)
+}
+
+/// Returns the graph of responses per second by response code. Omits error codes that did not occur.
+fn build_rcode_chart(responses: &[RcodeSeries]) -> ChartSpec {
+    let is_shown = |series: &&RcodeSeries| {
+        series.rcode == "NOERROR" || series.per_s.iter().flatten().any(|rate| *rate > 0.0)
+    };
+    let layers = responses.iter().filter(is_shown).map(|series| {
+        let color = match series.rcode {
+            "NOERROR" => "graph-good",
+            "NXDOMAIN" => "hue0",
+            "SERVFAIL" => "graph-bad",
+            "REFUSED" => "graph-warn",
+            "FORMERR" => "hue3",
+            "NOTIMP" => "hue6",
+            _ => "graph-muted",
+        };
+        new_layer(series.rcode, color, ChartShape::Area, &series.per_s)
+    });
+    new_chart("graph-rcodes", "Responses per second by code", layers.collect())
+}
+
+/// Returns the graph of the number of `healthy` nodes in each step, below a line for the `total` number.
+fn build_nodes_chart(healthy: &[Option<u32>], total: &[Option<u32>]) -> ChartSpec {
+    let layers = vec![
+        new_layer("healthy", "graph-good", ChartShape::Area, healthy),
+        new_layer("total", "graph-ink", ChartShape::Line, total),
+    ];
+    ChartSpec { quantity: ChartQuantity::NodeCount, ..new_chart("graph-nodes", "Healthy nodes", layers) }
+}
+
+/// Returns the graph of the average duration of successful health check probes in each step.
+fn build_latency_chart(probe_ms: &[Option<f32>]) -> ChartSpec {
+    let average = new_layer("average", "graph-accent", ChartShape::Line, probe_ms);
+    new_chart("graph-latency", "Probe latency in ms", vec![average])
+}
+
+/// Returns a graph of rates or durations, whose HTML element has the ID `id`.
+fn new_chart(id: &'static str, title: &'static str, layers: Vec<ChartLayer>) -> ChartSpec {
+    ChartSpec { id, title, quantity: ChartQuantity::Continuous, layers }
+}
+
+/// Returns one time series of a graph, without a link. `color` is a list of CSS classes.
+fn new_layer<T: Copy + Into<f64>>(
+    label: &str,
+    color: &str,
+    shape: ChartShape,
+    values: &[Option<T>],
+) -> ChartLayer {
+    let values = values.iter().map(|value| value.map(Into::<f64>::into)).collect();
+    ChartLayer { label: label.into(), color: color.into(), shape, link: None, values }
+}
+
+/// Splits `clusters` into those with the most answers in the period, which get their own area in the graph,
+/// and the rest. The former are sorted by name, so that the areas keep their order between refreshes.
+fn split_largest_clusters(clusters: &[ClusterSeries]) -> (Vec<&ClusterSeries>, Vec<&ClusterSeries>) {
+    let mut ranked: Vec<(f32, &ClusterSeries)> =
+        clusters.iter().map(|series| (series.answers_per_s.iter().flatten().sum::<f32>(), series)).collect();
+    ranked.sort_by(|a, b| b.0.total_cmp(&a.0));
+    let mut largest: Vec<&ClusterSeries> = ranked.into_iter().map(|(_, series)| series).collect();
+    let rest =
+        if largest.len() > MAX_STACKED_AREAS { largest.split_off(MAX_STACKED_AREAS - 1) } else { Vec::new() };
+    largest.sort_by(|a, b| a.cluster.cmp(&b.cluster));
+    (largest, rest)
+}
+
+/// Returns the combined answers per second of `clusters` in each step of `view`. A step is a gap only if the
+/// server was not running; a cluster that was not configured at the time counts as zero.
+fn sum_answers(view: &SeriesView, clusters: &[&ClusterSeries]) -> Vec<Option<f32>> {
+    let sum_at = |step: usize| {
+        clusters.iter().filter_map(|series| series.answers_per_s[step]).fold(0.0_f32, |sum, rate| sum + rate)
+    };
+    view.answers_per_s.iter().enumerate().map(|(step, total)| total.map(|_| sum_at(step))).collect()
+}
+
+/// Returns the CSS classes that give each cluster in `names` its color on the world map. Clusters that share a
+/// hue there get different shades of it, and a cluster that is not on the map gets a hue that is still free.
+fn choose_colors<'n>(data: &DashboardData, names: impl IntoIterator<Item = &'n str>) -> Vec<String> {
+    let map_hues: HashMap<&str, usize> = match &data.map {
+        Ok(map) => {
+            map.clusters.iter().map(|coverage| coverage.cluster.as_str()).zip(assign_hues(map)).collect()
+        }
+        Err(_) => HashMap::new(),
+    };
+    let hues: Vec<Option<usize>> = names.into_iter().map(|name| map_hues.get(name).copied()).collect();
+    let mut free_hues = (0..HUE_COUNT).filter(|hue| !hues.contains(&Some(*hue)));
+    let mut colors = Vec::new();
+    for (index, hue) in hues.iter().enumerate() {
+        let shade = hues[..index].iter().filter(|earlier| hue.is_some() && *earlier == hue).count();
+        let hue = hue.or_else(|| free_hues.next()).unwrap_or(0);
+        colors.push(format!("hue{hue} graph-shade{}", shade % SHADE_COUNT));
+    }
+    colors
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::admin::dashboard::RecordedData;
+
+    #[test]
+    fn smallest_clusters_are_combined_and_only_downtime_is_a_gap() {
+        let mut view = RecordedData::default().series;
+        view.answers_per_s = vec![Some(66.0), None, Some(0.0)];
+        for rate in (0..12_u8).rev() {
+            view.clusters.push(ClusterSeries {
+                cluster: format!("c{rate:02}").into(),
+                answers_per_s: vec![Some(rate.into()), None, None],
+                state: Vec::new(),
+                healthy_nodes: Vec::new(),
+                nodes: Vec::new(),
+                probe_ms: Vec::new(),
+            });
+        }
+        let (largest, rest) = split_largest_clusters(&view.clusters);
+        let names: Vec<&str> = largest.iter().map(|series| &*series.cluster).collect();
+        assert_eq!(names, ["c04", "c05", "c06", "c07", "c08", "c09", "c10", "c11"]);
+        assert_eq!(sum_answers(&view, &rest), [Some(6.0), None, Some(0.0)]);
+        assert!(split_largest_clusters(&view.clusters[..9]).1.is_empty(), "a single cluster keeps its name");
+    }
+}
