@@ -17,6 +17,11 @@ fn dashboard_shows_problems_and_their_causes_in_a_browser() {
 }
 
 #[test]
+fn graphs_and_timelines_show_an_outage_in_a_browser() {
+    run_browser_script("dashboard_graphs.js");
+}
+
+#[test]
 fn dashboard_is_readable_and_searchable_with_500_clusters_and_5000_nodes() {
     run_browser_script("dashboard_scale.js");
 }

@@ -5,27 +5,9 @@ const { execFileSync, spawn } = require("node:child_process");
 const { Resolver } = require("node:dns/promises");
 const { join } = require("node:path");
 const { createInterface } = require("node:readline");
-const { chromium } = require("playwright-core");
-const axe = require("axe-core");
+const { launchBrowser, openPage, program, reviewPage, runTest, screenshot, waitForLine } = require("./dashboard_support.js");
 
-const [program, executablePath, screenshotDir] = process.argv.slice(2);
-const TIMEOUT_MS = 30000, QUERY_INTERVAL_MS = 50;
-
-// Resolves with the match of the next line of output that matches `pattern`.
-function waitForLine(lines, pattern) {
-  return new Promise((resolve, reject) => {
-    const onLine = (line) => pattern.test(line) && (lines.off("line", onLine), resolve(line.match(pattern)));
-    lines.on("line", onLine);
-    setTimeout(() => reject(new Error(`the demo did not print ${pattern}`)), TIMEOUT_MS).unref();
-  });
-}
-
-// Fails on any axe-core violation in the graphs or the event list.
-async function assertAccessible(page, description) {
-  await page.evaluate(axe.source);
-  const { violations } = await page.evaluate(() => axe.run("#graphs, #events"));
-  assert.deepEqual(violations.map(({ id, nodes }) => `${id}: ${nodes.map((node) => node.target)}`), [], description);
-}
+const QUERY_INTERVAL_MS = 50;
 
 // Returns the labels of the graphs' axes that are too small to read, overlap, or are outside the window.
 function findUnreadableLabels() {
@@ -37,29 +19,19 @@ function findUnreadableLabels() {
 async function main() {
   const demo = spawn(program, ["demo", "--listen", "127.0.0.1:0", "--admin", "127.0.0.1:0"], { stdio: ["pipe", "pipe", "inherit"] });
   const lines = createInterface({ input: demo.stdout });
+  const resolver = new Resolver();
   let browser, traffic;
   try {
     const [[, dns], [, configDir], [, address]] = await Promise.all(
       [/answering on (\S+)/, /^Configuration .*: (\S+)$/, /^Dashboard: (\S+)\/ /].map((pattern) => waitForLine(lines, pattern)));
     const run = (...args) => execFileSync(program, [...args, "--config", join(configDir, "steerdns.toml")]);
-    const resolver = new Resolver();
     resolver.setServers([dns]);
     traffic = setInterval(() => ["play", "missing"].forEach((name) => resolver.resolve4(`${name}.live.example.com`).catch(() => {})), QUERY_INTERVAL_MS);
 
-    browser = await chromium.launch({ executablePath, args: ["--no-sandbox"] });
-    const errors = [];
-    const openPage = async (options, path = "/") => {
-      const page = await (await browser.newContext({ viewport: { width: 1280, height: 1400 }, ...options })).newPage();
-      page.setDefaultTimeout(TIMEOUT_MS);
-      page.on("console", (message) => message.type() === "error" && errors.push(message.text()));
-      page.on("pageerror", (error) => errors.push(String(error)));
-      await page.goto(address + path);
-      return page;
-    };
-    const screenshot = (page, name) => page.locator("#graphs").screenshot({ path: `${screenshotDir}/graphs-${name}.png` });
+    browser = await launchBrowser();
 
     // An outage, an override and a reload appear without a page load.
-    const page = await openPage({ colorScheme: "light" });
+    const { page, errors } = await openPage(browser, address, { colorScheme: "light", viewport: { width: 1280, height: 1400 } });
     await page.evaluate(() => { window.stayed = true; });
     run("drain", "fra/fra-1", "--reason", "new disk");
     run("reload");
@@ -94,8 +66,7 @@ async function main() {
     await page.keyboard.press("Escape");
     await tip.waitFor({ state: "hidden" });
     await page.locator("#graph-nodes summary").click();
-    await assertAccessible(page, "light");
-    await screenshot(page, "light");
+    await reviewPage(page, "graphs");
 
     await page.locator("#graphs").getByRole("link", { name: "Week" }).click();
     await page.getByText("Last week in steps of 30 min").waitFor();
@@ -103,34 +74,31 @@ async function main() {
     await page.getByRole("img", { name: /^Health of sin-1: down from / }).waitFor();
     assert.equal(await page.locator(".graph-ranges [aria-current]").textContent(), "Week", "a cluster's view keeps the period");
     assert.ok(await page.evaluate(() => window.stayed));
+    assert.deepEqual(errors, []);
     await page.close();
 
-    const phone = await openPage({ viewport: { width: 390, height: 844 }, colorScheme: "dark" });
-    await assertAccessible(phone, "dark, on a phone");
+    const { page: phone } = await openPage(browser, address, { viewport: { width: 390, height: 844 }, colorScheme: "dark" });
     for (const range of ["hour", "day", "week"]) {
       await phone.goto(`${address}/?range=${range}`);
       assert.deepEqual(await phone.evaluate(findUnreadableLabels), [], range);
-      assert.ok(await phone.evaluate(() => document.documentElement.scrollWidth <= innerWidth), range);
-      await screenshot(phone, `phone-${range}`);
+      await screenshot(phone, `graphs-phone-${range}`);
     }
+    await reviewPage(phone, "graphs-phone-week");
     await phone.close();
 
     // Without JavaScript, the period can be selected, and tooltips and tables have the values.
-    const noScript = await openPage({ javaScriptEnabled: false });
+    const { page: noScript } = await openPage(browser, address, { javaScriptEnabled: false });
     await noScript.locator("#graphs").getByRole("link", { name: "Day" }).click();
     await noScript.getByText("Last day in steps of 5 min").waitFor();
     assert.match(await noScript.locator("#graph-nodes .graph-periods title").last().textContent(), /healthy: \d+/);
     await noScript.locator("#graph-rcodes summary").click();
     await noScript.getByRole("columnheader", { name: "NXDOMAIN" }).waitFor();
-    assert.deepEqual(errors, []);
   } finally {
     clearInterval(traffic);
+    resolver.cancel();
     await browser?.close();
     demo.kill();
   }
 }
 
-main().then(() => process.exit(0), (error) => {
-  console.error(error);
-  process.exit(1);
-});
+runTest(main);

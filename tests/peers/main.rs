@@ -25,7 +25,6 @@ mod cookies;
 #[cfg(target_os = "linux")]
 mod daemons;
 mod dashboard_browser;
-mod dashboard_graphs;
 mod differential;
 mod differential_load;
 mod dnssec;

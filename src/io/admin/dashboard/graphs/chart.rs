@@ -108,7 +108,7 @@ pub(super) fn render_chart(chart: &ChartSpec, axis: TimeAxis, overlay: &Markup) 
                 }
                 @for tick in axis.ticks() {
                     line.graph-grid x1=(tick.x) x2=(tick.x) y2="100%" {}
-                    text.graph-x.graph-minor[tick.is_minor] x=(tick.x) y="100%" dy="15" { (tick.label) }
+                    text.graph-x.graph-minor[tick.is_minor] x=(tick.x) y="100%" dy="18" { (tick.label) }
                 }
                 svg.graph-data viewBox={ "0 0 " (axis.steps) " " (PLOT_HEIGHT) } preserveAspectRatio="none" {
                     @for (layer, outline) in drawn {
