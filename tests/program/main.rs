@@ -12,6 +12,7 @@ mod compat;
 mod content_steering;
 mod dashboard;
 mod dashboard_actions;
+mod dashboard_graphs;
 mod demo;
 mod diff;
 mod encrypted;
