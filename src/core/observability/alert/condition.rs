@@ -151,7 +151,7 @@ pub enum AlertKind {
 
 impl AlertKind {
     /// All kinds except [`AlertKind::Test`].
-    pub const ALL: [AlertKind; 51] = [
+    pub const ALL: [AlertKind; 52] = [
         AlertKind::AllDown,
         AlertKind::NamesDown,
         AlertKind::VantageInDoubt,
