@@ -50,6 +50,7 @@ mod inventory;
 mod layering;
 mod learn;
 mod lint_location;
+mod live_prediction;
 mod log_targets;
 mod lookup_properties;
 mod malformed_queries;

@@ -31,6 +31,7 @@ mod incremental_reload;
 mod inventory;
 mod last_good;
 mod listen_addresses;
+mod live_predictions;
 mod map_cache;
 mod overrides;
 mod permissions;

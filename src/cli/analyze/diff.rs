@@ -10,10 +10,13 @@ use std::sync::Arc;
 use serde_json::json;
 
 use super::git_revision::GitRevision;
+use super::live_notes::LiveNotes;
+use super::live_server::LiveServer;
 use super::simulation::{SimulatedFailure, SimulationBaseline};
 use super::stored_nodes::StoredNodes;
 use crate::cli::drill::{
-    FailureDomain, ImpactFormat, ROUNDING_TOLERANCE, check_moved_limit, fetch_answer_counts, parse_percent,
+    FailureDomain, ImpactFormat, NO_QUERIES_WARNING, ROUNDING_TOLERANCE, check_moved_limit,
+    fetch_answer_counts, parse_percent,
 };
 use crate::cli::support::control_client::ControlClient;
 use crate::cli::{ConfigArgs, print_stdout, report_failure};
@@ -53,8 +56,8 @@ pub(crate) struct DiffArgs {
     /// Output format
     #[arg(long, value_enum, default_value_t = ImpactFormat::Text)]
     format: ImpactFormat,
-    /// Also show the share of queries affected, based on how often the running server has returned each
-    /// cluster
+    /// Start from the running server's current health, overrides and inventory nodes, and also show the share
+    /// of queries affected, based on how often it has returned each cluster
     #[arg(long)]
     live: bool,
     /// Assumed utilization of the busiest cluster, as a percentage of its `capacity`
@@ -104,23 +107,25 @@ impl DiffArgs {
             Some(new) => self.load_version(new)?,
             None => ConfigVersion::load(&self.config.path(), self.working_copy(), local_file_system())?,
         };
+        let server = ControlClient::new(self.config.explicit_path.clone());
+        let live = self.live.then(|| LiveServer::fetch(&server)).transpose()?;
         // Both versions get the same nodes, so that only the configuration differs.
-        let mut stored = StoredNodes::read(&new.state_dir);
-        if stored.is_empty() && old.state_dir != new.state_dir {
-            stored = StoredNodes::read(&old.state_dir);
-        }
-        stored.print_notes(&new.plan);
+        let stored = live.as_ref().and_then(LiveServer::inventory_nodes).unwrap_or_else(|| {
+            let mut stored = StoredNodes::read(&new.state_dir);
+            if stored.is_empty() && old.state_dir != new.state_dir {
+                stored = StoredNodes::read(&old.state_dir);
+            }
+            stored.print_notes(&new.plan);
+            stored
+        });
         old.add_stored_nodes(&stored);
         new.add_stored_nodes(&stored);
-        let counts = if self.live {
-            Some(fetch_answer_counts(&ControlClient::new(self.config.explicit_path.clone()))?)
-        } else {
-            None
-        };
+        let counts = if self.live { fetch_answer_counts(&server)? } else { None };
         let mut change = ChangeReport::new(&old.as_side(), &new.as_side(), counts.as_ref());
         if !change.is_empty() {
             change.broken.extend(self.find_regressions(&old, &new));
         }
+        let notes = live.map(|live| apply_live_state(&mut change, live, [&old, &new], counts.as_ref()));
         change.broken.extend(new.removed_expectations(&old));
         if old.plan.accepts_updates() {
             // This works only where the server's state directory is available, as on a nameserver.
@@ -129,12 +134,18 @@ impl DiffArgs {
                 DynamicZones::from_journal(&journal, &old.plan).describe_lost_records(&old.plan, &new.plan),
             );
         }
+        if let Some(notes) = &notes {
+            notes.print_header(self.format);
+        }
         match self.format {
             ImpactFormat::Text => print_stdout(change.format_text()),
             ImpactFormat::Markdown => print_stdout(change.format_markdown()),
             ImpactFormat::Json => {
                 let mut json = json!(change);
                 json["summary"] = change.summary().into();
+                if let Some(notes) = &notes {
+                    json["live"] = json!(notes);
+                }
                 print_stdout(serde_json::to_string_pretty(&json).unwrap_or_default() + "\n")
             }
         };
@@ -363,6 +374,48 @@ impl ConfigVersion {
             expectation_queries: queries,
         })
     }
+}
+
+/// Replaces `change`, the comparison of the `old` and `new` configuration with all nodes healthy, by their
+/// comparison in the state of the running server `live`, and returns notes on that state. `counts` has the
+/// server's number of answers by cluster. Keeps the broken guarantees, because an outage must not hide them.
+fn apply_live_state(
+    change: &mut ChangeReport,
+    mut live: LiveServer,
+    [old, new]: [&ConfigVersion; 2],
+    counts: Option<&BTreeMap<Arc<str>, u64>>,
+) -> LiveNotes {
+    // The comparison requires that all clients with the same cluster ranking get the same cluster.
+    let had_slow_starts = live.finish_slow_starts(&old.plan);
+    let [(before, mut notes), (after, new_notes)] =
+        [old, new].map(|version| live.start_simulation(&version.plan, &[]));
+    notes.merge_warnings(new_notes);
+    if had_slow_starts {
+        notes.add_warning("this prediction applies once the current slow starts have finished");
+    }
+    live.check_configuration(&old.plan, "the old version", &mut notes);
+    let counts = counts.map(|counts| before.reassign_answer_counts(counts, &old.locations));
+    if counts.is_none() {
+        notes.add_warning(NO_QUERIES_WARNING);
+    }
+    let current = ChangeReport::new(
+        &DiffSide { snapshot: &before.snapshot, ..old.as_side() },
+        &DiffSide { snapshot: &after.snapshot, ..new.as_side() },
+        counts.as_ref(),
+    );
+    let healthy = std::mem::replace(change, current);
+    if (healthy.moved - change.moved).abs().max((healthy.unanswered - change.unanswered).abs())
+        > ROUNDING_TOLERANCE
+    {
+        notes
+            .add_warning(format!("the effect differs once all nodes are in rotation: {}", healthy.summary()));
+    }
+    for message in healthy.broken {
+        if !change.broken.contains(&message) {
+            change.broken.push(message);
+        }
+    }
+    notes
 }
 
 /// Returns a message for each service in the compiled configuration `plan` whose health checks may take

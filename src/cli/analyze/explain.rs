@@ -1,30 +1,23 @@
 //! `steerdns explain`: shows the answer that a client gets, and why.
-#![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
-use std::collections::HashSet;
 use std::net::IpAddr;
 use std::process::ExitCode;
 use std::sync::Arc;
-use std::time::Instant;
 
-use serde_json::Value;
-
-use super::simulation::DEFAULT_PEAK_UTILIZATION;
-use super::stored_nodes::add_stored_nodes;
+use super::live_server::LiveServer;
+use super::simulation::{DEFAULT_PEAK_UTILIZATION, SimulationBaseline};
+use super::stored_nodes::{add_dynamic_nodes, add_stored_nodes};
 use crate::cli::monitor::status::OutputFormat;
 use crate::cli::support::control_client::{ControlClient, ControlError};
 use crate::cli::{encode_query, print_stdout, report_failure};
 use steerdns_config::clusters::selectors::resolve_selector;
 use steerdns_config::diagnostic::render;
-use steerdns_core::authority::dynamic::DynamicZones;
-use steerdns_core::authority::publisher::simulate_balance::{is_load_known, predict_snapshot};
+use steerdns_core::authority::publisher::simulate_balance::is_load_known;
 use steerdns_core::authority::snapshot::Snapshot;
 use steerdns_core::health::overrides::NodeSelector;
-use steerdns_core::health::target::ProbeTarget;
 use steerdns_core::topology::geo::location_table::LocationTable;
 use steerdns_io::admin::explain_request::ExplainRequest;
 use steerdns_io::load::{ConfigLoader, LoadedConfig};
-use steerdns_io::state;
 
 /// Show which answer a client gets, and why.
 ///
@@ -32,8 +25,8 @@ use steerdns_io::state;
 /// ranking with costs, the health status of each node, and the answer with its TTL and ECS scope.
 ///
 /// Queries the running server. If no server is running, computes the answer from the configuration and
-/// assumes that all nodes are up. With --down, simulates the response, taking into account load balancing and
-/// any nodes that are already out of rotation.
+/// assumes that all nodes are up. With --down, simulates the response, starting from the running server's
+/// current health and overrides.
 #[derive(Debug, clap::Args)]
 pub(crate) struct ExplainArgs {
     /// Domain name to query, such as play.live.example.com
@@ -114,35 +107,31 @@ impl ExplainArgs {
             loaded.map_err(|diagnostics| {
                 render::render_diagnostics(&diagnostics, render::DiagnosticFormat::Full)
             })?;
-        let mut plan = add_stored_nodes(plan, &server.state);
-        // Without dynamic records, a name in a dynamic zone is explained as if every cluster had written it.
-        let journal = plan
-            .accepts_updates()
-            .then(|| state::read_journal(&server.state).journal)
-            .filter(|journal| journal.entry_count() > 0);
-        let dynamic = journal.map(|journal| DynamicZones::from_journal(&journal, &plan)).unwrap_or_default();
-        if dynamic.iter().next().is_some() {
-            plan = dynamic.plan_with_dynamic_nodes(&plan);
-        }
+        let live = (!self.down.is_empty() && !self.offline).then(|| LiveServer::fetch(&self.server));
+        let plan = match &live {
+            Some(Ok(live)) => live.add_inventory_nodes(plan, &server.state),
+            _ => add_stored_nodes(plan, &server.state),
+        };
+        let (plan, dynamic) = add_dynamic_nodes(plan, &server.state);
         let resolve_selector =
             |down: &NodeSelector| resolve_selector(down, &plan.inventory).map_err(|error| error.to_string());
         let down = self.down.iter().map(resolve_selector).collect::<Result<Vec<NodeSelector>, String>>()?;
-        let now = Instant::now();
-
-        let unavailable =
-            if down.is_empty() || self.offline { HashSet::new() } else { self.fetch_unavailable_targets() };
-        if !unavailable.is_empty() {
-            eprintln!(
-                "steerdns: nodes that are out of rotation on the running server are treated as down; use \
-                 --offline to treat them as up"
-            );
-        }
-        let is_down = |target: &ProbeTarget| {
-            let key = &target.spec.key;
-            down.iter().any(|down| down.matches_target(&plan.inventory, target))
-                || unavailable.contains(
-                    &[&*key.cluster, &*key.node, &target.spec.format_address(), &*key.check].join(" "),
-                )
+        let simulation = match live {
+            Some(Ok(live)) => {
+                let (simulation, mut notes) = live.start_simulation(&plan, &[]);
+                live.check_configuration(&plan, "the configuration on disk", &mut notes);
+                notes.print_to_stderr();
+                simulation
+            }
+            Some(Err(message)) => {
+                eprintln!(
+                    "steerdns: {message}\n\
+                     steerdns: WARNING: this prediction ignores current health and overrides, and assumes that \
+                     all other nodes are up"
+                );
+                SimulationBaseline::new(&plan, &[])
+            }
+            None => SimulationBaseline::new(&plan, &[]),
         };
         if !down.is_empty() && is_load_known(&plan) {
             let peak_percent = DEFAULT_PEAK_UTILIZATION * 100.0;
@@ -152,27 +141,10 @@ impl ExplainArgs {
             );
         }
         let locations = locations.unwrap_or_else(LocationTable::new_empty);
-        let snapshot = Snapshot {
-            dynamic: Arc::new(dynamic),
-            ..predict_snapshot(&plan, is_down, &locations, DEFAULT_PEAK_UTILIZATION, now)
-        };
+        let (predicted, now) = simulation.predict_snapshot(&down, &locations);
+        let snapshot = Snapshot { dynamic: Arc::new(dynamic), ..predicted };
         let locate = |address| Ok(geography.lookup_vicinity(address, &locations));
         let explanation = request.explain(&snapshot, locate, &[], now)?;
         Ok(request.format_explanation(&explanation))
-    }
-
-    /// Returns the probe targets (one health check of one node address) that probes or an operator have
-    /// removed from answers on the running server, each as `cluster node address check`. The result is empty
-    /// without a server.
-    fn fetch_unavailable_targets(&self) -> HashSet<String> {
-        let nodes = self.server.get_json("/nodes").unwrap_or_default();
-        let is_out = |target: &&Value| match target["override"]["verdict"].as_str() {
-            Some(kind) => kind != "up",
-            None => target["counts_as"] == "down",
-        };
-        let field = |target: &Value, key: &str| target[key].as_str().unwrap_or_default().to_owned();
-        let name =
-            |target: &Value| ["cluster", "node", "address", "check"].map(|key| field(target, key)).join(" ");
-        nodes.as_array().into_iter().flatten().filter(is_out).map(name).collect()
     }
 }

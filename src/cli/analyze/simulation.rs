@@ -1,21 +1,26 @@
-//! Simulates node failures from the configuration, for `drill` and `diff`. All nodes start up, except those
-//! given with --down.
+//! Simulates node failures for `drill`, `diff` and `explain`. A simulation starts either with all nodes up or from
+//! the state of a running server. The nodes given with --down are down in both cases.
 #![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
 use std::cell::{OnceCell, RefCell};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
 
-use steerdns_core::authority::impact::baseline::ImpactBaseline;
+use steerdns_core::authority::impact::baseline::{DemandModel, ImpactBaseline};
 use steerdns_core::authority::impact::report::{ImpactReport, ImpactScore};
 use steerdns_core::authority::plan::Plan;
 use steerdns_core::authority::publisher::Publisher;
-use steerdns_core::authority::publisher::simulate_balance::{SimulatedBalancer, describe_load_reporting};
+use steerdns_core::authority::publisher::simulate_balance::{
+    SimulatedBalancer, describe_load_reporting, predict_from_state,
+};
 use steerdns_core::authority::snapshot::Snapshot;
 use steerdns_core::health::overrides::NodeSelector;
 use steerdns_core::health::state_table::HealthTable;
 use steerdns_core::health::target::ProbeTarget;
-use steerdns_core::topology::cluster::{Cluster, ClusterId, Node};
+use steerdns_core::health::verdict::Verdict;
+use steerdns_core::topology::cluster::ClusterId;
+use steerdns_core::topology::geo::location_table::LocationTable;
 
 /// The limit on the number of rebalanced failures times the number of ranked lists. Run time grows with both.
 const REBALANCE_BUDGET: usize = 1 << 16;
@@ -38,12 +43,52 @@ impl SimulationBaseline {
     /// that `down` selects are down, and all others are up.
     pub(crate) fn new(plan: &Arc<Plan>, down: &[NodeSelector]) -> SimulationBaseline {
         let now = Instant::now();
-        let is_down = |target: &ProbeTarget| {
-            down.iter().any(|selector| selector.matches_target(&plan.inventory, target))
-        };
-        let mut publisher = Publisher::new_simulated(Arc::clone(plan), is_down, now);
+        SimulationBaseline::from_publisher(
+            Publisher::new_simulated(Arc::clone(plan), |_| false, now),
+            down,
+            now,
+        )
+    }
+
+    /// Creates the starting state for failure simulations from the node health and overrides that `publisher`
+    /// has at `now`, with the nodes that `down` selects down as well.
+    pub(super) fn from_publisher(
+        mut publisher: Publisher,
+        down: &[NodeSelector],
+        now: Instant,
+    ) -> SimulationBaseline {
+        let inventory = publisher.plan().inventory.clone();
+        publisher.assume_down(|target| down.iter().any(|down| down.matches_target(&inventory, target)), now);
         let (before, _) = publisher.publish(now);
         SimulationBaseline { publisher, snapshot: before.unwrap_or_default(), down: down.to_vec(), now }
+    }
+
+    /// Predicts the snapshot (the state that queries are answered from) after the nodes that `kill` selects have
+    /// failed and load balancing has settled. Also returns the instant that its ages and deadlines refer to.
+    pub(super) fn predict_snapshot(
+        &self,
+        kill: &[NodeSelector],
+        locations: &LocationTable,
+    ) -> (Snapshot, Instant) {
+        let SimulationBaseline { publisher, snapshot: before, now, .. } = self;
+        let is_down = |target: &ProbeTarget| {
+            kill.iter().any(|kill| kill.matches_target(&before.plan.inventory, target))
+        };
+        (predict_from_state(publisher, before, is_down, locations, DEFAULT_PEAK_UTILIZATION, *now), *now)
+    }
+
+    /// Converts `counts`, a server's numbers of answers by cluster since it started, to the numbers that the
+    /// clusters would have had in this state. The traffic of a cluster that is out of rotation then counts for
+    /// the clusters that have taken it over.
+    pub(crate) fn reassign_answer_counts(
+        &self,
+        counts: &BTreeMap<Arc<str>, u64>,
+        locations: &LocationTable,
+    ) -> BTreeMap<Arc<str>, u64> {
+        let healthy = SimulationBaseline::new(&self.snapshot.plan, &[]);
+        let demand = DemandModel::AnswerCounts(counts.clone());
+        let baseline = ImpactBaseline::new(&healthy.snapshot, locations, &demand, DEFAULT_PEAK_UTILIZATION);
+        baseline.reassign_answer_counts(counts, &self.snapshot)
     }
 
     /// Returns a simulator that computes how further node failures affect clients. `stage` holds the
@@ -135,14 +180,21 @@ impl FailureSimulator<'_> {
     /// Returns how many nodes would newly fail in a simulation: those that the `kill` selectors match and
     /// that are not already down.
     fn count_affected_nodes(&self, kill: &[NodeSelector]) -> usize {
-        let is_down = |cluster: &Cluster, node: &Node| {
-            self.baseline.down.iter().any(|selector| selector.matches_node(cluster, node))
+        let SimulationBaseline { snapshot, down, .. } = self.baseline;
+        let count_in = |id: ClusterId| {
+            let cluster = snapshot.plan.inventory.cluster(id);
+            let fails = |index: &usize| {
+                let selects =
+                    |selector: &NodeSelector| selector.matches_node(cluster, &cluster.nodes[*index]);
+                let targets = snapshot.pools[usize::from(id.0)].targets.iter();
+                let mut targets = targets.filter(|state| usize::from(state.target.node) == *index).peekable();
+                kill.iter().any(selects)
+                    && !down.iter().any(selects)
+                    && (targets.peek().is_none()
+                        || targets.any(|state| state.effective_verdict != Verdict::Down))
+            };
+            (0..cluster.nodes.len()).filter(fails).count()
         };
-        let fails = |cluster: &Cluster, node: &Node| {
-            kill.iter().any(|selector| selector.matches_node(cluster, node)) && !is_down(cluster, node)
-        };
-        let inventory = &self.baseline.snapshot.plan.inventory;
-        let clusters = self.affected_clusters(kill).into_iter().map(|id| inventory.cluster(id));
-        clusters.map(|cluster| cluster.nodes.iter().filter(|node| fails(cluster, node)).count()).sum()
+        self.affected_clusters(kill).into_iter().map(count_in).sum()
     }
 }

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use steerdns_config::text::wording::{format_count, format_list};
+use steerdns_core::authority::dynamic::DynamicZones;
 use steerdns_core::authority::plan::Plan;
 use steerdns_core::topology::membership::Memberships;
 use steerdns_io::state;
@@ -25,6 +26,11 @@ impl StoredNodes {
             Ok(memberships) => StoredNodes { memberships, error: None },
             Err(error) => StoredNodes { error: Some(error), ..StoredNodes::default() },
         }
+    }
+
+    /// Wraps the nodes that a running server has reported for its clusters with an external inventory.
+    pub(crate) fn from_memberships(memberships: Memberships) -> StoredNodes {
+        StoredNodes { memberships, error: None }
     }
 
     /// Returns whether no nodes are stored for any cluster.
@@ -80,4 +86,17 @@ pub(crate) fn add_stored_nodes(plan: Plan, state_dir: &Path) -> Arc<Plan> {
     let stored = StoredNodes::read(state_dir);
     stored.print_notes(&plan);
     stored.apply_to(&Arc::new(plan))
+}
+
+/// Returns the compiled configuration `plan` with the addresses that clusters have registered by DNS UPDATE as
+/// nodes, and the records of its dynamic zones. Reads them from the journal in `state_dir`. Without any records,
+/// the plan keeps its placeholders, as if every cluster had registered every name.
+pub(crate) fn add_dynamic_nodes(plan: Arc<Plan>, state_dir: &Path) -> (Arc<Plan>, DynamicZones) {
+    let journal = plan
+        .accepts_updates()
+        .then(|| state::read_journal(state_dir).journal)
+        .filter(|journal| journal.entry_count() > 0);
+    let dynamic = journal.map(|journal| DynamicZones::from_journal(&journal, &plan)).unwrap_or_default();
+    let has_records = dynamic.iter().next().is_some();
+    (if has_records { dynamic.plan_with_dynamic_nodes(&plan) } else { plan }, dynamic)
 }

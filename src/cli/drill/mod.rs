@@ -14,8 +14,10 @@ use serde_json::json;
 
 use self::real::LiveDrillArgs;
 use self::scheduled::{DrillRunOutcome, ScheduledDrillArgs};
+use super::analyze::live_notes::LiveNotes;
+use super::analyze::live_server::LiveServer;
 use super::analyze::simulation::{FailureSimulator, SimulationBaseline};
-use super::analyze::stored_nodes::add_stored_nodes;
+use super::analyze::stored_nodes::{add_dynamic_nodes, add_stored_nodes};
 use super::monitor::status_text::answer_counts;
 use super::support::control_client::ControlClient;
 use super::{print_stdout, report_failure};
@@ -33,7 +35,8 @@ use steerdns_io::load::ConfigLoader;
 /// Simulate a failure, or inject one with --real.
 ///
 /// Uses the configuration to predict how the failure affects client routing, latency and cluster utilization.
-/// Without --kill, simulates the worst single failure of each kind: node, cluster and region.
+/// Without --kill, simulates the worst single failure of each kind: node, cluster and region. Assumes that
+/// all other nodes are up, unless --live is set.
 ///
 /// With --real, the running server treats the nodes as failed, and the drill measures how quickly they are
 /// removed from rotation.
@@ -52,8 +55,9 @@ pub(super) struct DrillArgs {
     /// Output format
     #[arg(long, value_enum, default_value_t = ImpactFormat::Text)]
     format: ImpactFormat,
-    /// Weight clients by how often the running server has returned each cluster; the weights apply to
-    /// rerouted traffic, cluster load and --fail-if-moved
+    /// Start from the running server's current health, overrides and inventory nodes, and weight clients by how
+    /// often it has returned each cluster; the weights apply to rerouted traffic, cluster load and
+    /// --fail-if-moved
     #[arg(long)]
     live: bool,
     /// Assumed utilization of the busiest cluster, as a percentage of its `capacity`
@@ -133,6 +137,14 @@ impl FailureDomain {
 /// The tolerance for rounding errors in sums of many shares.
 pub(super) const ROUNDING_TOLERANCE: f64 = 1e-9;
 
+/// The note on a simulation that does not start from a running server's state.
+const OFFLINE_NOTE: &str =
+    "This simulation ignores current outages and runtime overrides; use `--live` to include them.";
+
+/// The warning for `--live` if the server has no query counts.
+pub(super) const NO_QUERIES_WARNING: &str =
+    "the server has not answered any service queries yet, so all shares are of address space";
+
 /// The exit status for a usage error.
 pub(super) const EXIT_USAGE: u8 = 2;
 
@@ -184,32 +196,49 @@ impl DrillArgs {
         self.scheduled.finish(&self.server, period, outcome)
     }
 
-    /// Simulates a failover drill from the configuration, and prints the impact on clients.
+    /// Simulates a failover drill from the configuration and, with --live, the running server's state, and
+    /// prints the impact on clients.
     fn simulate(&self) -> Result<DrillRunOutcome, DrillError> {
         let config = self.server.config_path()?;
         let loaded = ConfigLoader::new(config).load();
         let loaded = loaded.map_err(|diagnostics| {
             DrillError::Failed(render::render_diagnostics(&diagnostics, render::DiagnosticFormat::Full))
         })?;
-        let demand = if self.live {
-            DemandModel::AnswerCounts(fetch_answer_counts(&self.server)?)
-        } else {
-            DemandModel::AddressSpace
+        let live = self.live.then(|| LiveServer::fetch(&self.server)).transpose()?;
+        let state_dir = &loaded.server.state;
+        let plan = match &live {
+            Some(live) => add_dynamic_nodes(live.add_inventory_nodes(loaded.plan, state_dir), state_dir).0,
+            None => add_stored_nodes(loaded.plan, state_dir),
         };
-        let plan = add_stored_nodes(loaded.plan, &loaded.server.state);
         let resolve_all = |targets: &[NodeSelector]| -> Result<Vec<NodeSelector>, DrillError> {
             let results = targets.iter().map(|target| resolve_selector(target, &plan.inventory));
             results.collect::<Result<_, _>>().map_err(|error| DrillError::Usage(error.to_string()))
         };
         let (kill, down) = (resolve_all(&self.kill)?, resolve_all(&self.down)?);
         let locations = loaded.locations.unwrap_or_else(LocationTable::new_empty);
-        let simulation = SimulationBaseline::new(&plan, &down);
+        let (simulation, demand, notes) = match &live {
+            Some(live) => {
+                let (simulation, mut notes) = live.start_simulation(&plan, &down);
+                live.check_configuration(&plan, "the configuration on disk", &mut notes);
+                let demand = match fetch_answer_counts(&self.server)? {
+                    Some(counts) => {
+                        DemandModel::AnswerCounts(simulation.reassign_answer_counts(&counts, &locations))
+                    }
+                    None => {
+                        notes.add_warning(NO_QUERIES_WARNING);
+                        DemandModel::AddressSpace
+                    }
+                };
+                (simulation, demand, Some(notes))
+            }
+            None => (SimulationBaseline::new(&plan, &down), DemandModel::AddressSpace, None),
+        };
         let stage = ImpactBaseline::new(&simulation.snapshot, &locations, &demand, self.peak);
         let impacts = self.compute_impacts(&kill, &simulation.failure_simulator(&stage), &plan);
         if let Some(kind) = self.worst.filter(|_| impacts.is_empty()) {
             return Err(DrillError::Failed(no_failure_reason(kind, &plan.inventory)));
         }
-        self.print_impacts(&impacts);
+        self.print_impacts(&impacts, notes.as_ref());
         let reasons: BTreeSet<String> =
             impacts.iter().flat_map(|(_, impact)| self.threshold_violations(impact)).collect();
         for reason in &reasons {
@@ -219,8 +248,8 @@ impl DrillArgs {
         Ok(DrillRunOutcome {
             faults,
             is_canceled: false,
-            section: Some(impacts_section(&impacts)),
-            json: impacts_to_json(&impacts),
+            section: Some(impacts_section(&impacts, notes.as_ref())),
+            json: impacts_to_json(&impacts, notes.as_ref()),
         })
     }
 
@@ -251,9 +280,14 @@ impl DrillArgs {
 
     /// Prints how each simulated failure affects clients, in the selected output format. A report paired with
     /// a failure domain (node, cluster or region) is labeled as the worst single failure of that kind.
-    fn print_impacts(&self, impacts: &[(Option<FailureDomain>, ImpactReport)]) {
+    /// `notes` describes the running server's state, if the simulation started from it.
+    fn print_impacts(&self, impacts: &[(Option<FailureDomain>, ImpactReport)], notes: Option<&LiveNotes>) {
+        if let Some(notes) = notes {
+            notes.print_header(self.format);
+        }
         if self.format == ImpactFormat::Json {
-            print_stdout(serde_json::to_string_pretty(&impacts_to_json(impacts)).unwrap_or_default() + "\n");
+            let json = impacts_to_json(impacts, notes);
+            print_stdout(serde_json::to_string_pretty(&json).unwrap_or_default() + "\n");
             return;
         }
         let mut text = String::new();
@@ -268,6 +302,9 @@ impl DrillArgs {
             } else {
                 impact.format_text()
             };
+        }
+        if notes.is_none() {
+            text += &format!("\n{OFFLINE_NOTE}\n");
         }
         print_stdout(text);
     }
@@ -307,9 +344,13 @@ impl DrillArgs {
 }
 
 /// Converts the results of a simulated failover drill to JSON: either the impact of the failure given with
-/// `--kill`, or that of the worst single failure of each kind (node, cluster, region).
-fn impacts_to_json(impacts: &[(Option<FailureDomain>, ImpactReport)]) -> serde_json::Value {
-    match impacts {
+/// `--kill`, or that of the worst single failure of each kind (node, cluster, region). `notes` describes the
+/// running server's state, if the simulation started from it.
+fn impacts_to_json(
+    impacts: &[(Option<FailureDomain>, ImpactReport)],
+    notes: Option<&LiveNotes>,
+) -> serde_json::Value {
+    let mut json = match impacts {
         [(None, impact)] => json!(impact),
         worst => {
             let to_entry = |(kind, impact): &(Option<FailureDomain>, ImpactReport)| {
@@ -317,13 +358,20 @@ fn impacts_to_json(impacts: &[(Option<FailureDomain>, ImpactReport)]) -> serde_j
             };
             json!({ "worst": worst.iter().map(to_entry).collect::<serde_json::Map<_, _>>() })
         }
+    };
+    if let Some(notes) = notes {
+        json["live"] = json!(notes);
     }
+    json
 }
 
 /// Builds the `--report` file's section for a simulated failover drill: one row for each failure, with its
 /// impact on clients. A failure domain marks the worst single failure of that kind, and `None` the one given
-/// with `--kill`.
-fn impacts_section(impacts: &[(Option<FailureDomain>, ImpactReport)]) -> ReportSection {
+/// with `--kill`. `notes` describes the running server's state, if the simulation started from it.
+fn impacts_section(
+    impacts: &[(Option<FailureDomain>, ImpactReport)],
+    notes: Option<&LiveNotes>,
+) -> ReportSection {
     let row = |(kind, impact): &(Option<FailureDomain>, ImpactReport)| ReportRow {
         cells: vec![
             kind.map_or("--kill".into(), |kind| format!("worst single {} failure", kind.as_str())),
@@ -333,7 +381,8 @@ fn impacts_section(impacts: &[(Option<FailureDomain>, ImpactReport)]) -> ReportS
         is_severe: impact.unanswered > 0.0 || impact.overloaded_clusters().next().is_some(),
     };
     let (title, columns) = ("Simulated drill".into(), vec!["Failure", "Impact"]);
-    ReportSection { title, columns, rows: impacts.iter().map(row).collect(), remarks: Vec::new() }
+    let remarks = notes.map_or_else(|| vec![OFFLINE_NOTE.replace('`', "")], LiveNotes::to_lines);
+    ReportSection { title, columns, rows: impacts.iter().map(row).collect(), remarks }
 }
 
 /// Returns an error message if `moved`, the fraction of clients or queries that would go to a different
@@ -348,15 +397,12 @@ pub(super) fn check_moved_limit(limit: Option<f64>, moved: f64, subject: &str) -
 }
 
 /// Fetches how many DNS queries the running server has answered with each cluster's addresses since it
-/// started, by cluster name. Fails if there were none.
-pub(super) fn fetch_answer_counts(server: &ControlClient) -> Result<BTreeMap<Arc<str>, u64>, String> {
+/// started, by cluster name. Returns `None` if there were none.
+pub(super) fn fetch_answer_counts(server: &ControlClient) -> Result<Option<BTreeMap<Arc<str>, u64>>, String> {
     let status = server.get_typed("/status")?;
     let counts: BTreeMap<Arc<str>, u64> =
         answer_counts(&status).into_iter().map(|(cluster, count)| (cluster.into(), count)).collect();
-    match counts.values().sum::<u64>() {
-        0 => Err("the running server has not answered any service queries yet; omit --live".into()),
-        _ => Ok(counts),
-    }
+    Ok(Some(counts).filter(|counts| counts.values().any(|count| *count > 0)))
 }
 
 /// Returns the error message for a drill that finds no node, cluster or region (`kind`) to fail: all are

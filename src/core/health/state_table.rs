@@ -1,6 +1,8 @@
 //! The publisher's table of the health of all targets of a Plan, as reported by the probe scheduler
 //! ([`ProbeScheduler`](super::scheduler::ProbeScheduler)).
 
+pub mod transfer;
+
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;

@@ -13,6 +13,7 @@ use super::requests::{ChangeRequest, HistoryRequest, MapRequest, PushedLoad, Rec
 use super::responses::{ChangeResponse, DrillStatus, ListedRecord, ReplaceStatus};
 use super::token_auth::TokenAuthenticator;
 use steerdns_core::authority::impact::coverage_map::CoverageMap;
+use steerdns_core::authority::publisher::live_state::LiveState;
 use steerdns_core::base::metrics::Exposition;
 use steerdns_core::observability::alert::message::format_rfc3339;
 use steerdns_core::observability::explain::AnswerExplanation;
@@ -74,6 +75,10 @@ pub trait AdminBackend: Send + Sync {
     /// Returns the status of the drill (a failover test that makes chosen nodes fail) with this ID, or of the
     /// latest drill. A drill ends early unless it is polled by ID.
     async fn poll_drill(&self, id: Option<u64>) -> Result<DrillStatus, AdminError>;
+
+    /// Returns the node health, operator overrides, manual failback state and inventory nodes that answers are
+    /// currently based on, from which commands such as `drill --live` start their predictions.
+    async fn live_state(&self) -> Result<LiveState, AdminError>;
 
     /// Returns the state of the current or latest handover to a new server process (`steerdns replace`).
     fn replace_status(&self) -> ReplaceStatus;

@@ -87,6 +87,7 @@ mod tests {
     use crate::admin::token_auth::TokenAuthenticator;
     use steerdns_core::authority::impact::coverage_map::CoverageMap;
     use steerdns_core::authority::plan::access::{AdminAccess, AdminRole, AdminToken};
+    use steerdns_core::authority::publisher::live_state::LiveState;
     use steerdns_core::base::metrics::{Exposition, MetricKind};
     use steerdns_core::dns::wire::digest::HashedToken;
     use steerdns_core::observability::explain::AnswerExplanation;
@@ -181,6 +182,10 @@ mod tests {
 
         async fn poll_drill(&self, id: Option<u64>) -> Result<DrillStatus, AdminError> {
             id.map(|_| DrillStatus::default()).ok_or_else(|| AdminError::not_found("none"))
+        }
+
+        async fn live_state(&self) -> Result<LiveState, AdminError> {
+            Ok(LiveState::default())
         }
 
         fn replace_status(&self) -> crate::admin::responses::ReplaceStatus {

@@ -21,6 +21,7 @@ use steerdns_config::clusters::selectors::resolve_selector;
 use steerdns_config::server::ServerConfig;
 use steerdns_core::authority::impact::coverage_map::CoverageMap;
 use steerdns_core::authority::plan::Plan;
+use steerdns_core::authority::publisher::live_state::LiveState;
 use steerdns_core::base::metrics::Exposition;
 use steerdns_core::health::overrides::NodeSelector;
 use steerdns_core::observability::explain::AnswerExplanation;
@@ -219,6 +220,12 @@ impl AdminBackend for ServerBackend {
     /// ending early.
     async fn poll_drill(&self, id: Option<u64>) -> Result<DrillStatus, AdminError> {
         self.context.requests.call(|reply| PublisherRequest::PollDrill(id, reply)).await
+    }
+
+    /// Returns the node health, operator overrides, manual failback state and inventory nodes that answers are
+    /// currently based on, from which commands such as `drill --live` start their predictions.
+    async fn live_state(&self) -> Result<LiveState, AdminError> {
+        self.context.requests.call(PublisherRequest::ExportLiveState).await
     }
 
     /// Returns the state of the current or latest handover to a new server process.

@@ -272,6 +272,9 @@ impl PublishingTask {
             }
             PublisherRequest::PollDrill(id, reply) => _ = reply.send(self.drill_runner.poll_drill(id, now)),
             PublisherRequest::StopDrill(id, reply) => _ = reply.send(self.drill_runner.cancel_drill(id, now)),
+            PublisherRequest::ExportLiveState(reply) => {
+                _ = reply.send(Ok(self.publisher.export_live_state(now)))
+            }
             PublisherRequest::SigningKeys(plan, signing) => {
                 self.publisher.handle_event(PublisherEvent::KeysChanged(plan, signing), now)
             }

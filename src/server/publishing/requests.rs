@@ -11,6 +11,7 @@ use steerdns_config::diagnostic::Diagnostic;
 use steerdns_config::server::ServerConfig;
 use steerdns_core::authority::plan::Plan;
 use steerdns_core::authority::plan::input::GitCommit;
+use steerdns_core::authority::publisher::live_state::LiveState;
 use steerdns_core::dns::dnssec::signer::SigningState;
 use steerdns_core::dns::dynamic::rrset_write::RrsetWrite;
 use steerdns_core::dns::zone::version::ZoneVersion;
@@ -72,6 +73,8 @@ pub(crate) enum PublisherRequest {
     PollDrill(Option<u64>, ReplySender<DrillStatus>),
     /// Stop the drill with this ID.
     StopDrill(u64, ReplySender<DrillStatus>),
+    /// Report the health, overrides and inventory nodes that answers are based on.
+    ExportLiveState(ReplySender<LiveState>),
     /// Serve this version of a zone with generated serials to its secondaries.
     ZoneVersion(Arc<ZoneVersion>),
     /// Sign the zones of this plan with these keys.

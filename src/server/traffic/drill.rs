@@ -169,7 +169,9 @@ impl DrillRunner {
         let is_drilled =
             |target: &_| kill.iter().any(|selector| selector.matches_target(&plan.inventory, target));
         let after = publisher.simulate_failure(is_drilled, now);
-        let unserved_routes = find_routes_losing_answers(before, &after);
+        // Just after a total outage, `before` still fails open, so no client would seem to lose its answer.
+        let settled = publisher.simulate_failure(|_| false, now);
+        let unserved_routes = find_routes_losing_answers(&settled, &after);
         let format_route = |route: &&ServiceRoute| {
             let owner = &plan.services[route.service.0 as usize].owner;
             format!("{owner} {}", route.rtype_name())
@@ -177,7 +179,7 @@ impl DrillRunner {
         let unserved: Vec<String> = unserved_routes
             .iter()
             .map(format_route)
-            .chain(describe_names_losing_answers(before, &after))
+            .chain(describe_names_losing_answers(&settled, &after))
             .collect();
         if !unserved.is_empty() && !request.force {
             return Err(AdminError::conflict(format!(

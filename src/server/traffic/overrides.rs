@@ -228,16 +228,20 @@ pub(crate) fn prepare_change(
             });
             // Keep the prefix `TARGET (`: `replay_overrides` parses it from the audit log.
             let summary = format!("{} ({count}): {} {start}{end}", entry.target, entry.kind.keyword());
-            let simulate = |is_applied: bool| {
-                publisher.simulate_failure(
-                    |target| is_applied && entry.target.matches_target(inventory, target),
-                    entry.since,
-                )
-            };
-            let snapshots = (entry.kind != OverrideKind::Up).then(|| Box::new([false, true].map(simulate)));
+            let simulate =
+                |kind| publisher.simulate_override(&RuntimeOverride { kind, ..entry.clone() }, entry.since);
+            let snapshots = (entry.kind != OverrideKind::Up).then(|| {
+                Box::new([publisher.simulate_failure(|_| false, entry.since), simulate(entry.kind)])
+            });
             let (warnings, removes_last_node) = snapshots
-                .as_ref()
-                .map(|snapshots| describe_shortfalls(publisher, &entry, snapshots))
+                .as_deref()
+                .map(|[before, after]| match entry.kind {
+                    // Drained nodes remain a last resort, which must not hide that a service has no others.
+                    OverrideKind::Drain => {
+                        describe_shortfalls(publisher, &entry, [before, &simulate(OverrideKind::Down)])
+                    }
+                    _ => describe_shortfalls(publisher, &entry, [before, after]),
+                })
                 .unwrap_or_default();
             let change = OverrideChange::Set(entry);
             Ok((
@@ -366,7 +370,7 @@ fn describe_traffic_shift(before: &Snapshot, after: &Snapshot) -> String {
 fn describe_shortfalls(
     publisher: &Publisher,
     entry: &RuntimeOverride,
-    [before, after]: &[Snapshot; 2],
+    [before, after]: [&Snapshot; 2],
 ) -> (String, bool) {
     let plan = publisher.plan();
     let (groups, below_minimum) = publisher.find_new_outages(after);

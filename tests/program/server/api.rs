@@ -78,6 +78,7 @@ fn every_route_matches_the_openapi_document_and_changes_require_a_token() {
         ("get /status", "", "", 200),
         ("get /plan", "", "", 200),
         ("get /map", "", "", 200),
+        ("get /live-state", "", "", 200),
         ("delete /overrides", "?target=sin%2Fsin-1&who=bob", "", 200),
         ("post /challenges", "", r#"{"name": "play.live.example.com", "text": "proof"}"#, 200),
         ("get /records", "", "", 200),
@@ -171,6 +172,7 @@ fn reads_require_a_token_when_configured_and_a_reload_replaces_tokens() {
         "/audit",
         "/history",
         "/plan",
+        "/live-state",
     ] {
         assert_eq!(admin_request(&server, "GET", path, None, "").0, 401, "{path}");
         assert_eq!(admin_request(&server, "GET", path, Some(NODE_TOKEN), "").0, 403, "{path}");

@@ -384,7 +384,7 @@ fn a_failed_node_can_be_forced_up_and_a_healthy_cluster_forced_down() {
     assert_eq!(resolve_play(&server, SINGAPORE), SINGAPORE_ADDRESSES);
     assert_eq!(
         without_cache_time(&server.cli_stdout(&["down", "sin", "--why", "moving"])),
-        "sin (2 nodes): down until cleared\nclients move to the remaining nodes of sin\n"
+        "sin (2 nodes): down until cleared\nclients move to fra\n"
     );
     assert_eq!(resolve_play(&server, SINGAPORE), ["203.0.113.11"], "the newer override takes precedence");
     server.cli_stdout(&["clear", "sin"]);

@@ -96,8 +96,10 @@ impl<'s> SlotAssigner<'s> {
     /// cluster accepts either all clients or none, in which case one choice can be reused for many clients.
     pub(super) fn from_service(service: ServiceView<'s>) -> SlotAssigner<'s> {
         let ServiceView { snapshot, route, .. } = service;
-        let candidates = snapshot.plan.maps[usize::from(route.map)].candidates.iter();
-        let mut open = candidates.map(|id| service.cluster_state(&snapshot.pools, *id).pool.open_slots);
+        let candidates = &snapshot.plan.maps[usize::from(route.map)].candidates;
+        let mut open = snapshot.all_regional_pools().flat_map(|pools| {
+            candidates.iter().map(move |id| service.cluster_state(pools, *id).pool.open_slots)
+        });
         SlotAssigner { service, is_uniform: open.all(|open| matches!(open, 0 | u64::MAX)) }
     }
 

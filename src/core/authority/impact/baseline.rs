@@ -230,6 +230,29 @@ impl<'s> ImpactBaseline<'s> {
         self.compute_cluster_demand(snapshot).iter().map(|demand| demand * load_per_demand).collect()
     }
 
+    /// Moves `counts`, the numbers of answers by cluster key that this baseline was built from, along with their
+    /// clients to the clusters that serve those clients in `current`, a snapshot of the same configuration.
+    ///
+    /// A server counts answers since it started, so a cluster that is down now still has the count of clients
+    /// that have failed over. A cluster without clients in the baseline, such as a standby, keeps its count.
+    pub fn reassign_answer_counts(
+        &self,
+        counts: &BTreeMap<Arc<str>, u64>,
+        current: &Snapshot,
+    ) -> BTreeMap<Arc<str>, u64> {
+        let clusters = self.before.plan.inventory.clusters.iter().zip(&self.cluster_demand);
+        let count = |cluster: &Cluster| counts.get(&cluster.key).copied().unwrap_or(0);
+        let movable: u64 =
+            clusters.clone().filter(|(_, usual)| **usual > 0.0).map(|(cluster, _)| count(cluster)).sum();
+        let total_demand = self.cluster_demand.iter().sum::<f64>().max(f64::MIN_POSITIVE);
+        let reassigned =
+            clusters.zip(self.compute_cluster_demand(current)).map(|((cluster, usual), demand)| {
+                let kept = if *usual > 0.0 { 0 } else { count(cluster) };
+                (Arc::clone(&cluster.key), kept + (demand / total_demand * movable as f64).round() as u64)
+            });
+        reassigned.collect()
+    }
+
     /// Returns the estimated client traffic that each cluster receives, by cluster ID, if clusters are chosen
     /// according to the health in `snapshot`.
     fn compute_cluster_demand(&self, snapshot: &Snapshot) -> Vec<f64> {
@@ -434,8 +457,8 @@ impl<'s> ImpactBaseline<'s> {
     }
 
     /// Computes which of a service group's clients move to which cluster in `after`, the snapshot after a
-    /// failure. A failure never makes a cluster accept more clients, so only those at the `changed` clusters
-    /// can move.
+    /// failure. Only the clients of the `changed` clusters can move, unless one of those clusters now
+    /// accepts more clients because it has put nodes in hold-down back in rotation.
     fn compute_flows(
         &self,
         group: &BaselineGroup<'_>,
@@ -444,9 +467,19 @@ impl<'s> ImpactBaseline<'s> {
     ) -> Vec<ClientFlow> {
         let route = group.route;
         let plan = &*self.before.plan;
-        let pool = |snapshot: &Snapshot, id: ClusterId| snapshot.pool(id, route).pool;
-        let changed_pools = changed.iter().filter(|id| pool(self.before, **id) != pool(after, **id));
-        let served = changed_pools.flat_map(|id| group.assignments.assigned_slots(*id));
+        // The cluster's availability before and after, fleet-wide and for each probe region that disagrees.
+        let views = |id: ClusterId| {
+            self.before.all_regional_pools().zip(after.all_regional_pools()).map(move |(old, new)| {
+                [old, new].map(|pools| pools[usize::from(id.0)].pools[usize::from(route.kind)].pool)
+            })
+        };
+        let has_opened =
+            changed.iter().any(|id| views(*id).any(|[old, new]| new.open_slots & !old.open_slots != 0));
+        let affected: Vec<ClusterId> = match has_opened {
+            true => plan.inventory.ids().collect(),
+            false => changed.iter().copied().filter(|id| views(*id).any(|[old, new]| old != new)).collect(),
+        };
+        let served = affected.iter().flat_map(|id| group.assignments.assigned_slots(*id));
         let mut served = served.peekable();
         if served.peek().is_none() {
             return Vec::new();

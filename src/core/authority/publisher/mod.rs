@@ -7,6 +7,7 @@ pub mod changes;
 mod dynamic;
 mod failback;
 mod fleet;
+pub mod live_state;
 mod lookahead;
 mod memberships;
 mod pending_reload;
@@ -100,6 +101,9 @@ pub enum PublisherEvent {
 pub struct Publisher {
     plan: Arc<Plan>,
     health: HealthTable,
+    /// Whether `health` was copied from a running server for a simulation. The fleet's votes are then already
+    /// counted.
+    has_imported_health: bool,
     /// A reload that is waiting for the first probe results of its clusters.
     pending_reload: Option<PendingReload>,
     /// Since when the server has suspected its own network, or `None` if it does not.
@@ -203,6 +207,7 @@ impl Publisher {
         let mut publisher = Publisher {
             plan: plan.clone(),
             health: HealthTable::default(),
+            has_imported_health: false,
             pending_reload: None,
             isolated_since: None,
             connectivity_loss: None,
@@ -338,7 +343,7 @@ impl Publisher {
     /// Recounts the fleet's health votes on a cluster, rebuilds its pools (the addresses in rotation for each
     /// check and address family), and schedules its next update.
     fn rebuild_pools(&mut self, cluster: ClusterId, now: Instant) {
-        let next_recount = self.count_votes(cluster, now);
+        let next_recount = if self.has_imported_health { None } else { self.count_votes(cluster, now) };
         let (plan, health, overrides) = (&self.plan, &self.health, &self.overrides);
         let (failbacks, shares) = (&self.failbacks, &self.fleet.probe_shares);
         let spare_capacity =

@@ -10,6 +10,7 @@ use super::pools::{PoolInputs, build_cluster_pools};
 use super::spare_capacity::{SpareCapacity, mostly_failing_clusters};
 use crate::authority::plan::{Plan, ServiceGroup};
 use crate::authority::snapshot::{ClusterPools, Snapshot};
+use crate::health::overrides::{OverrideChange, OverrideStore, RuntimeOverride};
 use crate::health::state_table::HealthTable;
 use crate::health::target::{ProbeTarget, TargetId};
 use crate::health::verdict::Verdict;
@@ -29,9 +30,22 @@ impl Publisher {
         publisher
     }
 
+    /// Marks the probed addresses that match `is_down` as down in a publisher that was created for
+    /// simulations. The next [`Publisher::publish`] returns the resulting snapshot.
+    pub fn assume_down(&mut self, is_down: impl Fn(&ProbeTarget) -> bool, now: Instant) {
+        for id in self.health.target_ids() {
+            if is_down(self.health.target(id)) {
+                self.dirty.insert(self.health.target(id).cluster);
+                self.health.simulate_verdict(id, Verdict::Down, now);
+            }
+        }
+        self.needs_publish = true;
+    }
+
     /// Returns what a simulated failure would newly take down: the groups of services with no cluster left,
     /// and the clusters with fewer healthy nodes than `min_nodes`. `after` is the snapshot from
-    /// [`Publisher::simulate_failure`], which is compared with the current state.
+    /// [`Publisher::simulate_failure`] or [`Publisher::simulate_override`], which is compared with the current
+    /// state.
     pub fn find_new_outages(&self, after: &Snapshot) -> (Vec<&ServiceGroup>, Vec<ClusterId>) {
         let newly_down =
             self.all_down.iter().zip(&after.all_down).map(|(was_down, is_down)| !was_down && *is_down);
@@ -80,46 +94,81 @@ impl Publisher {
                 undo.push(health.simulate_verdict(id, Verdict::Down, now));
             }
         }
-        let mut pools = self.pools.clone();
-        let (plan, overrides, failbacks) = (&self.plan, &self.overrides, &self.failbacks);
-        let shares = &self.fleet.probe_shares;
-        let rebuild = |pools: &[Arc<ClusterPools>], cluster: ClusterId| {
+        let snapshot = self.simulate_snapshot(health, &self.overrides, touched, now);
+        // Undo in reverse order, because a target may have been forced down twice.
+        undo.into_iter().rev().for_each(|undo| health.undo_simulation(undo));
+        snapshot
+    }
+
+    /// Returns the snapshot (the state that queries are answered from) that would result if the operator
+    /// override `entry`, such as a drain, took effect at `now`, even if it is scheduled for later. Does not
+    /// modify the publisher.
+    pub fn simulate_override(&self, entry: &RuntimeOverride, now: Instant) -> Snapshot {
+        let (mut overrides, inventory) = (self.overrides.clone(), &self.plan.inventory);
+        let immediate = RuntimeOverride { since: now, scheduled_start: None, ..entry.clone() };
+        overrides.apply_change(OverrideChange::Set(immediate), &mut Vec::new());
+        let mut touched = self.dirty.clone();
+        touched.extend(inventory.ids().filter(|id| entry.target.matches_cluster(inventory.cluster(*id))));
+        self.simulate_snapshot(&self.health, &overrides, touched, now)
+    }
+
+    /// Builds the snapshot (the state that queries are answered from) for other node `health` and operator
+    /// `overrides` than the publisher's own. They may differ from those only in the `touched` clusters.
+    ///
+    /// The result shows the lasting state: after a total outage, recovered clusters do not wait for the others.
+    fn simulate_snapshot(
+        &self,
+        health: &HealthTable,
+        overrides: &OverrideStore,
+        touched: BTreeSet<ClusterId>,
+        now: Instant,
+    ) -> Snapshot {
+        let (plan, mut pools) = (&self.plan, self.pools.clone());
+        let rebuild = |pools: &[Arc<ClusterPools>], cluster: ClusterId, region: Option<u8>| {
             let spare_capacity =
                 SpareCapacity { inventory: &plan.inventory, pools, reranking: &self.reranking };
             let input = PoolInputs {
                 plan,
-                health_table: &*health,
+                health_table: health,
                 overrides,
-                failbacks,
-                probe_shares: shares,
+                failbacks: &self.failbacks,
+                probe_shares: &self.fleet.probe_shares,
                 spare_capacity,
-                region: None,
+                region,
                 now,
             };
             let targets = self.target_ranges[usize::from(cluster.0)].clone().map(TargetId);
             Arc::new(build_cluster_pools(&input, cluster, targets).pools)
         };
         for cluster in touched {
-            pools[usize::from(cluster.0)] = rebuild(&pools, cluster);
+            pools[usize::from(cluster.0)] = rebuild(&pools, cluster, None);
         }
         for cluster in mostly_failing_clusters(&pools) {
-            pools[usize::from(cluster.0)] = rebuild(&pools, cluster);
+            pools[usize::from(cluster.0)] = rebuild(&pools, cluster, None);
         }
-        // Undo in reverse order, because a target may have been forced down twice.
-        undo.into_iter().rev().for_each(|undo| health.undo_simulation(undo));
+        // Neither a failure nor an override makes a probe region disagree that agrees now.
+        let mut regional_pools = self.collect_regional_pools();
+        for (view, region) in regional_pools.iter_mut().zip(0u8..) {
+            for (regional, id) in view.iter_mut().zip(plan.inventory.ids()) {
+                let index = usize::from(id.0);
+                if !Arc::ptr_eq(&pools[index], &self.pools[index]) {
+                    *regional = rebuild(&pools, id, Some(region));
+                }
+            }
+        }
         let all_down = self.plan.groups.iter().map(|group| is_group_down(plan, group, &pools)).collect();
         Snapshot {
             plan: Arc::clone(&self.plan),
             commit: self.commit.clone(),
             pools,
-            regional_pools: Vec::new(),
+            regional_pools,
             quorum: Arc::default(),
             failbacks: Arc::default(),
             is_warming_up: false,
             all_down,
             recovering: Vec::new(),
             zone_versions: self.zone_versions.clone(),
-            overrides: self.overrides.active_overrides().cloned().collect(),
+            overrides: overrides.active_overrides().cloned().collect(),
             isolated_since: self.isolated_since,
             connectivity_loss: self.connectivity_loss.clone(),
             isolated: self.isolated_families(),

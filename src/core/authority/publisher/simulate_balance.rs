@@ -37,12 +37,26 @@ pub fn predict_snapshot(
 ) -> Snapshot {
     let mut publisher = Publisher::new_simulated(Arc::clone(plan), |_| false, now);
     let before = publisher.publish(now).0.unwrap_or_default();
+    predict_from_state(&publisher, &before, is_down, locations, peak_utilization, now)
+}
+
+/// Predicts a server's snapshot a few minutes after the probed addresses that match `is_down` failed, starting
+/// from the health and overrides in `publisher`, whose latest snapshot is `before`. If clusters report load, the
+/// busiest one is assumed to have been at `peak_utilization` of its capacity.
+pub fn predict_from_state(
+    publisher: &Publisher,
+    before: &Snapshot,
+    is_down: impl Fn(&ProbeTarget) -> bool,
+    locations: &LocationTable,
+    peak_utilization: f64,
+    now: Instant,
+) -> Snapshot {
     let after = publisher.simulate_failure(is_down, now);
-    if !is_load_known(plan) {
+    if !is_load_known(&before.plan) {
         return after; // The balancer never moves clients based on assumed load.
     }
-    let baseline = ImpactBaseline::new(&before, locations, &DemandModel::AddressSpace, peak_utilization);
-    simulate_rebalance(&baseline, &before, &after, now).unwrap_or(after)
+    let baseline = ImpactBaseline::new(before, locations, &DemandModel::AddressSpace, peak_utilization);
+    simulate_rebalance(&baseline, before, &after, now).unwrap_or(after)
 }
 
 /// Returns whether load balancing is enabled and any cluster is configured to report load.

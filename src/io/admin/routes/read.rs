@@ -32,6 +32,9 @@ const DEFAULT_AUDIT_ENTRIES: u64 = 100;
 /// How many history pages are read concurrently. They have separate permits because another server may take
 /// seconds to respond.
 const MAX_CONCURRENT_HISTORY_READS: usize = 8;
+/// How many requests for `/live-state` are served concurrently. Each briefly occupies the task that applies
+/// health check results, so they must not queue up there.
+const MAX_CONCURRENT_LIVE_STATE_READS: usize = 1;
 
 /// Returns the admin API's read-only HTTP routes, such as `/status`, `/metrics` and `/explain`.
 /// `disk_permits` limits how many requests read the disk concurrently.
@@ -40,6 +43,7 @@ pub(super) fn routes(disk_permits: &Arc<Semaphore>) -> Router<SharedBackend> {
         (Arc::clone(disk_permits), Arc::clone(disk_permits), Arc::clone(disk_permits));
     let (coalescer, history_permits) =
         (Arc::<ResponseCoalescer>::default(), Arc::new(Semaphore::new(MAX_CONCURRENT_HISTORY_READS)));
+    let live_state_permits = Arc::new(Semaphore::new(MAX_CONCURRENT_LIVE_STATE_READS));
     let share = || Arc::clone(&coalescer);
     let (for_metrics, for_status, for_plan, for_nodes, for_overrides) =
         (share(), share(), share(), share(), share());
@@ -57,6 +61,10 @@ pub(super) fn routes(disk_permits: &Arc<Semaphore>) -> Router<SharedBackend> {
             get(move |access: ReadAccess, backend| get_overrides(access, backend, for_overrides)),
         )
         .route("/drill", get(get_drill))
+        .route(
+            "/live-state",
+            get(move |access: ReadAccess, backend| get_live_state(access, backend, live_state_permits)),
+        )
         .route("/plan", get(move |access: ReadAccess, backend| get_plan(access, backend, for_plan)))
         .route(
             "/explain",
@@ -167,6 +175,17 @@ async fn get_drill(
         .await
         .map(Json)
         .map_err(|error| ApiError::new(StatusCode::NOT_FOUND, error.message))
+}
+
+/// Handles `GET /live-state`: returns the node health, overrides and inventory nodes that answers are based on.
+async fn get_live_state(
+    _: ReadAccess,
+    State(backend): State<SharedBackend>,
+    permits: Arc<Semaphore>,
+) -> Result<Response, ApiError> {
+    let _permit = permits.acquire().await;
+    let state = backend.live_state().await?;
+    run_in_background(move || serialize_json(&state)).await.map(json_response)
 }
 
 /// Handles `GET /explain`: explains which DNS answer a client gets and why, as JSON or text.

@@ -1,5 +1,5 @@
-//! Measures how a configuration change affects clients. Compares two plans, each with all nodes up except
-//! those that overrides exclude.
+//! Measures how a configuration change affects clients. Compares two plans, either with all nodes up or
+//! with the health of a running server.
 //!
 //! ```text
 //! moves     which clients move between which clusters, by country and autonomous system
@@ -27,7 +27,7 @@ use crate::topology::geo::location_table::LocationTable;
 /// The old or the new configuration in a comparison.
 #[derive(Clone, Copy)]
 pub struct DiffSide<'s> {
-    /// The plan, as a snapshot with all nodes up.
+    /// The plan, as a snapshot in which no node is in slow start.
     pub snapshot: &'s Snapshot,
     /// The client locations.
     pub locations: &'s LocationTable,

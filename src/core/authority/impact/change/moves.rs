@@ -1,4 +1,4 @@
-//! Finds the clients that move to another cluster, by overlaying the maps of two plans with all nodes up.
+//! Finds the clients that move to another cluster, by overlaying the maps of two plans.
 
 use std::collections::{BTreeMap, HashMap};
 use std::rc::Rc;
@@ -200,8 +200,8 @@ impl<'s> DiffAssigner<'s> {
     }
 
     /// Returns the clusters in a service's DNS answer for each distinct cluster preference order of its
-    /// clients, under the old (`side` 0) or new (1) configuration. With all nodes up, all clients with the
-    /// same order get the same clusters.
+    /// clients, under the old (`side` 0) or new (1) configuration. Without slow starts, all clients with
+    /// the same order get the same clusters.
     fn assign_lists(&mut self, side: usize, route: &ServiceRoute) -> Rc<[ListAnswer]> {
         let DiffAssigner { sides, key_indexes, cache, .. } = self;
         let (snapshot, spread) = (sides[side].snapshot, sides[side].spread_answers(route));
