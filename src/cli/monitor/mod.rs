@@ -7,5 +7,6 @@ pub(crate) mod nodes;
 pub(crate) mod report;
 pub(crate) mod report_period;
 pub(crate) mod status;
+pub(crate) mod status_check;
 pub(crate) mod status_text;
 pub(crate) mod top;

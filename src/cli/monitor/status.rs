@@ -5,9 +5,11 @@ use std::process::ExitCode;
 
 use serde_json::json;
 
-use crate::cli::support::control_client::ControlClient;
+use super::status_check::PluginState;
+use crate::cli::support::control_client::{ControlClient, parse_reply};
 use crate::cli::support::table::{format_table, is_color_enabled};
 use crate::cli::{control::fleet, control::overrides, monitor::status_text, print_stdout, report_failure};
+use steerdns_core::base::redact::redact_url_credentials;
 use steerdns_core::observability::status::{self, NodeStateCounts};
 
 /// Show the running server's overall health, current problems and their causes, and the state of each
@@ -22,6 +24,10 @@ pub(crate) struct StatusArgs {
     /// Show the nameservers in the fleet and whether they are in sync
     #[arg(long)]
     fleet: bool,
+    /// Exit like a monitoring plugin, with 0 (OK), 1 (warning), 2 (critical) or 3 (unknown), and print one line
+    /// unless --format or --fleet is set
+    #[arg(long)]
+    check: bool,
     #[command(flatten)]
     server: ControlClient,
 }
@@ -33,21 +39,45 @@ pub(crate) enum OutputFormat {
 }
 
 impl StatusArgs {
-    /// Prints the server's status. The default format is text on a terminal or with `--fleet`, and JSON
-    /// otherwise.
+    /// Prints the server's status. With `--check`, the exit status reflects the server's health.
     pub(crate) fn run(self) -> ExitCode {
-        let default_format = if io::stdout().is_terminal() { OutputFormat::Text } else { OutputFormat::Json };
-        let reply = match self.server.get("/status") {
-            Ok(reply) => reply,
-            Err(error) => return report_failure(error),
+        match self.server.get("/status") {
+            reply if self.check => self.run_check(reply.map_err(String::from)),
+            Ok(reply) => self.print_status(&reply),
+            Err(error) => report_failure(error),
+        }
+    }
+
+    /// Reports the server's health like a monitoring plugin, and returns the corresponding exit status. `reply`
+    /// is the server's status as JSON, or the reason why it is unavailable.
+    fn run_check(&self, reply: Result<String, String>) -> ExitCode {
+        let is_one_line = self.format.is_none() && !self.fleet;
+        let parsed = reply.and_then(|reply| Ok((parse_reply::<status::ServerStatus>(&reply)?, reply)));
+        let state =
+            parsed.as_ref().map_or(PluginState::Unknown, |(status, _)| PluginState::from_status(status));
+        match parsed {
+            Ok((status, _)) if is_one_line => {
+                let unready = status.describe_unreadiness().map(|line| format!(". {line}"));
+                print_stdout(state.format_line(&(status.one_line_summary() + &unready.unwrap_or_default())))
+            }
+            Ok((_, reply)) => self.print_status(&reply),
+            Err(message) if is_one_line => print_stdout(state.format_line(&redact_url_credentials(&message))),
+            Err(message) => report_failure(message),
         };
+        state.exit_code()
+    }
+
+    /// Prints `reply`, the server's status as JSON, in the selected format. The default is text on a terminal or
+    /// with `--fleet`, and JSON otherwise.
+    fn print_status(&self, reply: &str) -> ExitCode {
+        let default_format = if io::stdout().is_terminal() { OutputFormat::Text } else { OutputFormat::Json };
         match self.format.unwrap_or(if self.fleet { OutputFormat::Text } else { default_format }) {
             OutputFormat::Json => print_stdout(format_args!("{reply}\n")),
-            OutputFormat::Text if self.fleet => match serde_json::from_str(&reply) {
+            OutputFormat::Text if self.fleet => match serde_json::from_str(reply) {
                 Ok(status) => print_stdout(fleet::format_fleet_status(&status, is_color_enabled())),
                 Err(_) => report_failure("invalid JSON response from the server"),
             },
-            OutputFormat::Text => match serde_json::from_str(&reply) {
+            OutputFormat::Text => match serde_json::from_str(reply) {
                 Ok(status) => print_stdout(format_status(&status, is_color_enabled())),
                 Err(_) => report_failure("invalid JSON response from the server"),
             },

@@ -13,7 +13,7 @@ use crate::support::fixture::{
     SERVICES_TOML, SINGAPORE, ServerFixture, ZONE_TEXT, fetch_status, play_query, resolve_play,
     wait_for_verdict,
 };
-use crate::support::server_process::{ServerProcess, run_steerdns, wait_until_equal};
+use crate::support::server_process::{ServerProcess, run_steerdns, wait_until, wait_until_equal};
 
 fn stdout(output: &Output) -> String {
     String::from_utf8(output.stdout.clone()).unwrap()
@@ -331,4 +331,30 @@ fn a_closed_stdout_pipe_does_not_make_commands_panic() {
         let message = String::from_utf8(output.stderr).unwrap();
         assert_eq!((output.status.code(), &*message), (Some(0), ""), "{args:?}");
     }
+}
+
+#[test]
+fn status_check_exits_like_a_monitoring_plugin() {
+    let mut fixture = ServerFixture::new();
+    let config = fixture.config_path();
+    let wait_for_state = |code: i32, name: &str| {
+        wait_until(&format!("`status --check` reports {name}"), || {
+            let output = run_steerdns(&["status", "--check"], &config);
+            let line = stdout(&output);
+            output.status.code() == Some(code)
+                && line.starts_with(&format!("STEERDNS {name} - "))
+                && line.lines().count() == 1
+        });
+    };
+    wait_for_state(3, "UNKNOWN");
+    let server = fixture.start_warm_server();
+    wait_for_state(0, "OK");
+    fixture.backends[0].close();
+    wait_for_state(1, "WARNING");
+    fixture.backends[1].close();
+    wait_for_state(2, "CRITICAL");
+    let output = server.run_cli(&["status", "--check", "--format", "json"]);
+    assert_eq!(output.status.code(), Some(2));
+    assert!(serde_json::from_str::<Value>(&stdout(&output)).unwrap()["wrong"].is_array());
+    assert_eq!(server.run_cli(&["status"]).status.code(), Some(0), "the flag is opt-in");
 }
