@@ -217,3 +217,16 @@ proptest! {
         prop_assert!(!unanswered || !headline.starts_with("Clients are being served"), "{}", headline);
     }
 }
+
+#[test]
+fn headline_counts_healthy_nodes_that_an_override_excludes() {
+    for (action, failed, expected) in [
+        ("drain", "sin/sin-1", "1/2 nodes healthy but drained"),
+        ("hold-down", "sin/sin-1", "1/2 nodes healthy but forced down"),
+        ("drain", "sin", "0/2 nodes healthy"),
+    ] {
+        let headline = headline_after_override(action, "sin/sin-2", &[failed]);
+        let expected = format!("Cluster sin is down: {expected} (connect: refused)");
+        assert!(headline.contains(&expected), "{headline}");
+    }
+}

@@ -467,3 +467,14 @@ fn assert_totals_add_up(impact: &ImpactReport) {
     let after: f64 = impact.clusters.iter().map(|entry| entry.share_after).sum();
     assert!(after <= 1.0 + 1e-9 && (impact.unanswered > 0.0 || after > 1.0 - 1e-9), "{after}");
 }
+
+#[test]
+fn markdown_lists_notes_outside_of_the_table_of_moves() {
+    let plan = small_plan(CLUSTERS, SERVICES);
+    for (kill, has_moves) in [(&["sin/sin-1"][..], false), (&["sin/sin-1", "fra"][..], true)] {
+        let markdown = predict_impact(&plan, kill, &[]).format_markdown();
+        let note = markdown.lines().find(|line| line.contains("included a failed node")).unwrap();
+        assert!(note.starts_with("- ") && !note.contains('|'), "{markdown}");
+        assert_eq!(markdown.contains("Added RTT"), has_moves, "{markdown}");
+    }
+}

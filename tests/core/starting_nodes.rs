@@ -14,7 +14,9 @@ use steerdns_core::health::target::ProbeTarget;
 use steerdns_core::observability::alert::condition::AlertKind;
 use steerdns_core::observability::alert::display_state::{DisplayState, collect_node_states};
 use steerdns_core::observability::alert::evaluate::health_conditions;
+use steerdns_core::topology::geo::location_table::LocationTable;
 use steerdns_core::topology::node_list::{InventoryEntry, NodeList};
+use steerdns_io::admin::explain_request::ExplainRequest;
 
 use crate::support::dns_client::TestQuery;
 use crate::support::sim_server::{MemoryFiles, SimServer};
@@ -183,4 +185,33 @@ fn restart_serves_the_nodes_that_were_serving_before_its_first_probe() {
         Publisher::with_stored_state(&plan, &RecordJournal::default(), memberships, &stored, sim.now);
     sim.snapshot = restarted.publish(sim.now).0.unwrap();
     assert_eq!(answered(&sim), ["192.0.2.1"]);
+}
+
+#[test]
+fn events_call_a_node_starting_until_it_has_been_up() {
+    let (mut sim, targets) = start_with_booting_nodes("");
+    sim.bring_up(&targets[0]);
+    sim.bring_down(&targets[0]);
+    let changes = sim.changes.iter().flat_map(|changes| &changes.verdicts);
+    let changes = changes.filter(|change| change.spec.key == targets[0].spec.key);
+    let names: Vec<_> = changes.map(|change| change.display_names()).collect();
+    assert_eq!(names[..2], [["unknown", "starting"], ["starting", "up"]]);
+    assert_eq!(names.last().unwrap()[1], "down");
+}
+
+#[test]
+fn explain_calls_a_cluster_starting_unless_an_override_withdraws_it() {
+    let (mut sim, _) = start_with_booting_nodes("");
+    let explain = |sim: &SimServer| {
+        let request = ExplainRequest::from_query_string("name=play.x.test&format=text").unwrap();
+        let locate = |address| Ok(sim.geography.lookup_vicinity(address, &LocationTable::new_empty()));
+        request.explain(&sim.snapshot, locate, &[], sim.now).unwrap()
+    };
+    let explanation = explain(&sim);
+    assert!(
+        explanation.list[0].is_starting && !explanation.to_string().contains("withdrawn"),
+        "{explanation}"
+    );
+    sim.apply_override("hold-down", "sin", None).unwrap();
+    assert!(explain(&sim).to_string().contains("withdrawn"));
 }

@@ -114,16 +114,20 @@ pub(crate) fn report_state_changes(changes: &StateChanges, stats: &ServerStats, 
         let (key, address) = (&transition.spec.key, transition.spec.format_address());
         let cause = transition.cause.as_ref().map(ToString::to_string).unwrap_or_default();
         let (from, to) = (transition.from.as_str(), transition.to.as_str());
-        let subject = format_target(&transition.spec);
+        let [old_name, new_name] = transition.display_names();
+        let summary = format!("{}: {old_name} -> {new_name}", format_target(&transition.spec));
         tracing::info!(
             target: "steerdns::server::telling",
             cluster = %key.cluster, node = %key.node, address = %address, check = %key.check, verdict = %to, %cause,
-            "{subject}: {from} -> {to}"
+            "{summary}"
         );
         let suffix = if cause.is_empty() || to == "up" { String::new() } else { format!(": {cause}") };
-        let message = format!("{subject}: {from} -> {to}{suffix}");
+        let message = format!("{summary}{suffix}");
         let mut details = target_details(&transition.spec);
         (details["from"], details["to"], details["cause"]) = (from.into(), to.into(), cause.into());
+        if transition.was_starting {
+            details["starting"] = true.into();
+        }
         emit(EventKind::Verdict, &message, details);
         stats.record_verdict_change(transition, now);
     }

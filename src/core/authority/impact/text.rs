@@ -97,7 +97,7 @@ impl ImpactReport {
     /// Formats the report as Markdown for a ticket.
     pub fn format_markdown(&self) -> String {
         let mut out = format!("### {}\n", escape_sentence(&self.summary()));
-        if !self.services.is_empty() {
+        if self.services.iter().any(|affected| !affected.moves.is_empty()) {
             let (title, line) = if self.queries.is_some() { (" Queries |", " ---: |") } else { ("", "") };
             let _ = writeln!(
                 out,
@@ -105,6 +105,7 @@ impl ImpactReport {
                  | --- | --- | --- | ---: |{line} --- |"
             );
         }
+        let mut notes = String::new();
         for group in group_by_effects(&self.services) {
             let affected = group[0];
             let headings: Vec<String> =
@@ -127,18 +128,15 @@ impl ImpactReport {
                 let _ = writeln!(out, "| {heading} | {from} | {to}{outcome} | {share} |{queries} {added} |");
             }
             for degraded in &affected.thinned {
-                let none = if self.queries.is_some() { " |" } else { "" };
-                let _ = writeln!(
-                    out,
-                    "| {heading} | {} | | |{none} {} |",
-                    degraded.cluster,
-                    format_degraded_cluster(degraded)
-                );
+                let _ =
+                    writeln!(notes, "- {heading}: {}", escape_sentence(&format_degraded_cluster(degraded)));
             }
             for cluster in &affected.short {
-                let none = if self.queries.is_some() { " |" } else { "" };
-                let _ = writeln!(out, "| {heading} | {cluster} | | |{none} below `min_nodes` |");
+                let _ = writeln!(notes, "- {heading}: cluster `{cluster}` falls below `min_nodes`");
             }
+        }
+        if !notes.is_empty() {
+            let _ = write!(out, "\n{notes}");
         }
         out.push_str(
             "\n| Cluster | Demand before | Demand after | Utilization before | Utilization on failover \

@@ -1,5 +1,6 @@
 //! Applies the prober's reports and probe details to the health table, and marks the affected clusters dirty.
 
+use std::collections::HashSet;
 use std::time::Instant;
 
 use super::Publisher;
@@ -7,14 +8,16 @@ use super::changes::CertificateExpiryEvent;
 use super::pending_reload::PendingReload;
 use crate::health::certificate::CertificateChange;
 use crate::health::probe_details::ProbeDetail;
-use crate::health::scheduler::HealthReport;
+use crate::health::scheduler::{HealthReport, VerdictChange};
 use crate::health::state_table::ChangeEffect;
 use crate::health::target::ProbeSpec;
+use crate::health::verdict::Verdict;
 
 impl Publisher {
     /// Applies the health check results in a report from the prober, and whether this server has lost its own
     /// connectivity. Skips probed addresses that were removed or are now probed differently.
-    pub(super) fn apply_health_report(&mut self, report: HealthReport) {
+    pub(super) fn apply_health_report(&mut self, mut report: HealthReport) {
+        self.mark_starting_nodes(&mut report.verdict_changes);
         for (spec, state) in &report.statuses {
             for id in self.health.matching_targets(spec) {
                 let target = self.health.target(id);
@@ -51,6 +54,22 @@ impl Publisher {
         self.changes.verdicts.extend(report.verdict_changes);
         self.changes.isolation.extend(report.isolation_events);
         self.changes.deferred_failures.extend(report.deferred_failures);
+    }
+
+    /// Marks the health status `changes` that concern nodes from an inventory that were still booting. Call this
+    /// before applying the changes.
+    fn mark_starting_nodes(&self, changes: &mut [VerdictChange]) {
+        let pending = self.pending_reload.as_ref().map(|pending| &pending.health);
+        let mut started = HashSet::new();
+        for change in changes {
+            let mut tables = std::iter::once(&self.health).chain(pending);
+            let is_starting =
+                tables.find_map(|health| Some(health.is_starting(health.find_target(&change.spec)?)));
+            change.was_starting = is_starting == Some(true) && !started.contains(&change.spec.key);
+            if change.was_starting && change.to == Verdict::Up {
+                started.insert(change.spec.key.clone());
+            }
+        }
     }
 
     /// Records extra information that a health probe collected from a node: a load report, a warning, a drain

@@ -47,6 +47,20 @@ pub struct VerdictChange {
     pub cause: Option<FailureCause>,
     /// When the failure was detected, if the target went from up to down.
     pub failure: Option<FailureTimeline>,
+    /// Whether the target belongs to a node from an inventory that had not been up before this change. The
+    /// publisher sets this.
+    pub was_starting: bool,
+}
+
+impl VerdictChange {
+    /// Returns the names of the old and new health status for operators. A node from an inventory that has never
+    /// been up is `starting` rather than `down`.
+    pub fn display_names(&self) -> [&'static str; 2] {
+        [self.from, self.to].map(|verdict| match verdict {
+            Verdict::Down if self.was_starting => "starting",
+            verdict => verdict.as_str(),
+        })
+    }
 }
 
 /// The beginning or end of this server's isolation.
@@ -95,6 +109,7 @@ impl HealthReport {
             to,
             cause: tracker.dated_verdict().cause,
             failure,
+            was_starting: false,
         });
     }
 }

@@ -17,7 +17,7 @@ use super::manager::AlertStage;
 use super::message::format_rfc3339;
 use super::notification::Alert;
 use super::viewer_impact::{ViewerImpact, ViewerImpactAnalyzer};
-use crate::authority::snapshot::Snapshot;
+use crate::authority::snapshot::{Snapshot, TargetState};
 use crate::health::verdict::Verdict;
 use crate::topology::cluster::{IpFamily, OverrideKind};
 
@@ -353,9 +353,9 @@ impl SummaryContext<'_> {
         }
     }
 
-    /// Returns the headline of the server's status summary for a cluster with no healthy node, including why
-    /// its health checks fail. Returns `None` if the cluster is down only for one address family or some
-    /// services.
+    /// Returns the headline of the server's status summary for a cluster with no healthy node in rotation,
+    /// including why its health checks fail. Returns `None` if the cluster is down only for one address
+    /// family or some services.
     fn format_cluster_down(&self, problem: &ActiveProblem) -> Option<String> {
         let key = problem.label(AlertLabel::Cluster);
         let mut clusters = self.snapshot.plan.inventory.clusters.iter().zip(&self.node_states);
@@ -366,12 +366,27 @@ impl SummaryContext<'_> {
         }
         let targets = index.into_iter().flat_map(|index| &self.snapshot.pools[index].targets);
         let targets = targets.filter(|state| !state.is_starting);
+        let count_healthy = |wanted: DisplayState| {
+            let is_healthy = |node: &usize| {
+                targets
+                    .clone()
+                    .filter(|state| usize::from(state.target.node) == *node)
+                    .all(TargetState::is_up)
+            };
+            (0..nodes.len()).filter(|node| nodes[*node] == wanted).filter(is_healthy).count()
+        };
+        let (healthy, exclusion) = match [DisplayState::Drained, DisplayState::TakenOut].map(count_healthy) {
+            [0, 0] => (0, ""),
+            [drained, 0] => (drained, " but drained"),
+            [0, forced_down] => (forced_down, " but forced down"),
+            [drained, forced_down] => (drained + forced_down, " but drained or forced down"),
+        };
         let causes: BTreeSet<String> =
             targets.filter_map(|state| Some(state.local_verdict.current_cause()?.to_string())).collect();
         let others = if causes.len() > 1 { ", among other errors" } else { "" };
         let cause = causes.first().map_or_else(String::new, |first| format!(" ({first}{others})"));
         let started = nodes.iter().filter(|state| **state != DisplayState::Starting).count();
-        Some(format!("Cluster {key} is down: 0/{started} nodes healthy{cause}"))
+        Some(format!("Cluster {key} is down: {healthy}/{started} nodes healthy{exclusion}{cause}"))
     }
 
     /// Returns the headline of the server's status summary when `problem` is a single failing node.

@@ -41,6 +41,9 @@ pub struct ExplainedCluster {
     /// `withdrawn`; `absent` if the cluster has not registered the dynamic name.
     #[serde(rename = "standing")]
     pub pool_status: &'static str,
+    /// Whether the cluster is `withdrawn` only because its nodes come from an inventory and are still booting.
+    #[serde(rename = "starting", skip_serializing_if = "std::ops::Not::not")]
+    pub is_starting: bool,
     /// How many seconds ago the cluster failed, if it has recovered and is waiting for a manual failback
     /// (`failback`).
     pub held_back_s: Option<u64>,
@@ -56,9 +59,11 @@ impl ExplainedCluster {
     }
 
     /// Returns the cluster's health status for text output, with `dead` shown as `down` and `short` as
-    /// `below min_nodes`. The JSON values are part of the released interface, so they are translated here.
+    /// `below min_nodes`, or `starting` while its nodes boot. The JSON values are part of the released
+    /// interface, so they are translated here.
     pub(super) fn display_status(&self) -> &'static str {
         match self.pool_status {
+            _ if self.is_starting => "starting",
             "dead" => "down",
             "short" => "below min_nodes",
             status => status,
@@ -187,6 +192,13 @@ pub(super) fn explain_ranked_list(
             }
         });
         let pool = service.cluster_state(pools, *id);
+        let nodes = explain_nodes(service, *id, now);
+        // An address has one entry for each of its health checks.
+        let is_booting =
+            |checks: &[ExplainedNode]| checks.iter().any(|node| node.is_starting && node.pinned.is_empty());
+        let is_starting = pool.pool.status == PoolStatus::Withdrawn
+            && !nodes.is_empty()
+            && nodes.chunk_by(|a, b| a.address == b.address).all(is_booting);
         ExplainedCluster {
             cluster: cluster.key.to_string(),
             cost_ms: cost(id),
@@ -205,7 +217,8 @@ pub(super) fn explain_ranked_list(
                 PoolStatus::Down => "dead",
                 PoolStatus::Withdrawn => "withdrawn",
             },
-            nodes: explain_nodes(service, *id, now),
+            is_starting,
+            nodes,
         }
     };
     clusters.iter().map(explain_cluster).collect()

@@ -166,7 +166,7 @@ fn cost_ms(entry: &Value) -> f64 {
 fn render_ranked_entries(entries: &[&Value], explanation: &Value, show_costs: bool) -> Markup {
     html! {
             @for entry in entries {
-                @let pool_status = json_str(&entry["standing"]);
+                @let pool_status = display_status(entry, "standing");
                 li.chosen[entry["cluster"] == explanation["cluster"]] {
                     b { (json_str(&entry["cluster"])) } " "
                     (render_state(pool_status_icon(pool_status), pool_status_label(pool_status))) " "
@@ -175,7 +175,7 @@ fn render_ranked_entries(entries: &[&Value], explanation: &Value, show_costs: bo
                     span.small { (json_str(&entry["why"])) }
                     @for node in json_items(&entry["nodes"]).filter(|node| !json_str(&node["cause"]).is_empty() || !json_str(&node["pinned"]).is_empty()) {
                         br; span.small {
-                            (json_str(&node["node"])) " " code { (json_str(&node["address"])) } " " (json_str(&node["verdict"])) " for " (node["age_s"]) " s"
+                            (json_str(&node["node"])) " " code { (json_str(&node["address"])) } " " (display_status(node, "verdict")) " for " (node["age_s"]) " s"
                             @if let Some(cause) = Some(json_str(&node["cause"])).filter(|cause| !cause.is_empty()) { ", " q { (cause) } }
                             @if let Some(pinned) = Some(json_str(&node["pinned"])).filter(|pinned| !pinned.is_empty()) { ", override " (pinned) }
                         }
@@ -183,6 +183,12 @@ fn render_ranked_entries(entries: &[&Value], explanation: &Value, show_costs: bo
                 }
             }
     }
+}
+
+/// Returns the status that `key` holds in `item`, a cluster or node address of the `/explain` JSON, or `starting`
+/// while it is still booting.
+fn display_status<'v>(item: &'v Value, key: &str) -> &'v str {
+    if item["starting"] == true { "starting" } else { json_str(&item[key]) }
 }
 
 /// Returns the dashboard's label for a cluster's availability in the `/explain` JSON.
