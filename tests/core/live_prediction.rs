@@ -1,5 +1,5 @@
-//! Tests that predictions that start from a running server's state equal what that server then answers, in random
-//! scenarios in virtual time.
+//! Tests that predictions that start from a running server's state equal what that server then answers, in
+//! random scenarios in virtual time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -204,8 +204,8 @@ impl Scenario {
     }
 }
 
-/// Returns a peer in `region` that sees the addresses in `down` as down, and all others as up. It does not vote on
-/// the cluster with an inventory.
+/// Returns a peer in `region` that sees the addresses in `down` as down, and all others as up. It does not
+/// vote on the cluster with an inventory.
 fn build_peer(sim: &SimServer, region: &str, down: &BTreeSet<IpAddr>) -> QuorumPeer {
     let cluster_votes = KEYS[..3].iter().map(|key| {
         let targets = select_targets(sim, key);
@@ -225,8 +225,8 @@ fn build_peer(sim: &SimServer, region: &str, down: &BTreeSet<IpAddr>) -> QuorumP
     }
 }
 
-/// Transfers the server's state as JSON to a simulation of the configuration `plan`, as `drill --live` does. Also
-/// returns the simulation's snapshot, and the clusters with nodes that the server does not probe.
+/// Transfers the server's state as JSON to a simulation of the configuration `plan`, as `drill --live` does.
+/// Also returns the simulation's snapshot, and the clusters with nodes that the server does not probe.
 fn start_simulation(sim: &SimServer, plan: &Arc<Plan>) -> (Publisher, Snapshot, BTreeSet<Arc<str>>) {
     let json = serde_json::to_string(&sim.publisher().export_live_state(sim.now)).unwrap();
     let state: LiveState = serde_json::from_str(&json).unwrap();
@@ -304,7 +304,8 @@ fn live_predictions_equal_what_the_server_then_answers() {
         let before = resolve(sim, &sim.snapshot);
         assert_eq!(resolve(sim, &current), before, "seed {seed}");
 
-        // `drill --live` and `explain --down` predict a failure in their own process, `drill --real` in the server.
+        // `drill --live` and `explain --down` predict a failure in their own process, `drill --real` in the
+        // server.
         let kill = random_selector(sim, rng);
         let killed = select_targets(sim, &kill);
         let is_killed = |target: &ProbeTarget| killed.iter().any(|other| other.spec.key == target.spec.key);
@@ -317,7 +318,8 @@ fn live_predictions_equal_what_the_server_then_answers() {
         assert_eq!(resolve(sim, &predicted_by_server), after, "seed {seed}: {kill} down");
         changed_count += usize::from(before != after);
 
-        // The drill's report lists every move between clusters. Building it is slow, so only some are checked.
+        // The drill's report lists every move between clusters. Building it is slow, so only some are
+        // checked.
         let moves = before.iter().zip(&after).filter_map(|(old, new)| cluster_of(old).zip(cluster_of(new)));
         let moves: BTreeSet<_> = moves.filter(|(from, to)| from != to).collect();
         if seed < SCENARIOS / 2 && !moves.is_empty() {

@@ -16,7 +16,8 @@ use steerdns_core::topology::cluster::OverrideKind;
 /// The maximum number of clusters that text output lists. JSON output has the state of all of them.
 const MAX_LISTED_CLUSTERS: usize = 20;
 
-/// The notes on a prediction that starts from a running server's state. This is the `live` key in JSON output.
+/// The notes on a prediction that starts from a running server's state. This is the `live` key in JSON
+/// output.
 #[derive(Debug, Serialize)]
 pub(crate) struct LiveNotes {
     /// One line for each cluster that is not fully in rotation.
@@ -26,8 +27,9 @@ pub(crate) struct LiveNotes {
 }
 
 impl LiveNotes {
-    /// Describes `current`, the copy of a running server's state that a prediction starts from. `omitted` says
-    /// what the copy lacks, and `unmatched` has the keys of the clusters with nodes that the server does not probe.
+    /// Describes `current`, the copy of a running server's state that a prediction starts from. `omitted`
+    /// says what the copy lacks, and `unmatched` has the keys of the clusters with nodes that the server does
+    /// not probe.
     pub(super) fn new(
         current: &Snapshot,
         omitted: OmittedState,
@@ -88,8 +90,8 @@ impl LiveNotes {
         other.warnings.into_iter().for_each(|warning| self.add_warning(warning));
     }
 
-    /// Returns the warnings about the prediction, followed by the server state that it starts from, as lines of
-    /// text.
+    /// Returns the warnings about the prediction, followed by the server state that it starts from, as lines
+    /// of text.
     pub(crate) fn to_lines(&self) -> Vec<String> {
         let mut lines: Vec<String> =
             self.warnings.iter().map(|warning| format!("WARNING: {warning}")).collect();
@@ -105,8 +107,8 @@ impl LiveNotes {
         lines
     }
 
-    /// Prints these notes as the start of a prediction's report in `format`. JSON output has the notes as a key,
-    /// so in that case they go to standard error.
+    /// Prints these notes as the start of a prediction's report in `format`. JSON output has the notes as a
+    /// key, so in that case they go to standard error.
     pub(crate) fn print_header(&self, format: ImpactFormat) {
         let marker = match format {
             ImpactFormat::Json => return self.print_to_stderr(),
@@ -123,8 +125,8 @@ impl LiveNotes {
     }
 }
 
-/// Describes why a cluster is not fully in rotation, given its serving state `pools` and the states of its `nodes`:
-/// `1/3 nodes down, awaiting manual failback`. Returns `None` if it is fully in rotation.
+/// Describes why a cluster is not fully in rotation, given its serving state `pools` and the states of its
+/// `nodes`: `1/3 nodes down, awaiting manual failback`. Returns `None` if it is fully in rotation.
 fn describe_cluster(pools: &ClusterPools, nodes: &[DisplayState]) -> Option<String> {
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
     for state in nodes.iter().filter(|state| !matches!(state, DisplayState::Up | DisplayState::Unused)) {
@@ -144,8 +146,8 @@ fn describe_cluster(pools: &ClusterPools, nodes: &[DisplayState]) -> Option<Stri
     (!parts.is_empty()).then(|| parts.join(", "))
 }
 
-/// Returns whether a cluster with the serving state `pools` has a recovered node that is still gradually regaining
-/// its traffic.
+/// Returns whether a cluster with the serving state `pools` has a recovered node that is still gradually
+/// regaining its traffic.
 pub(super) fn is_in_slow_start(pools: &ClusterPools) -> bool {
     pools.pools.iter().any(|pool| pool.slots.iter().any(|slots| (1..SLOTS).contains(slots)))
 }

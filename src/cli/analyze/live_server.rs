@@ -43,14 +43,14 @@ impl LiveServer {
         Ok(LiveServer { state, is_complete, plan: server.get_json("/plan")? })
     }
 
-    /// Returns the nodes that the running server has from its clusters' inventories, or `None` if it is too old
-    /// to report them.
+    /// Returns the nodes that the running server has from its clusters' inventories, or `None` if it is too
+    /// old to report them.
     pub(crate) fn inventory_nodes(&self) -> Option<StoredNodes> {
         self.is_complete.then(|| StoredNodes::from_memberships(self.state.inventories.clone()))
     }
 
-    /// Returns the compiled configuration `plan` with the running server's inventory nodes. For an older server,
-    /// uses those that it has stored in `state_dir`.
+    /// Returns the compiled configuration `plan` with the running server's inventory nodes. For an older
+    /// server, uses those that it has stored in `state_dir`.
     pub(crate) fn add_inventory_nodes(&self, plan: Plan, state_dir: &Path) -> Arc<Plan> {
         match self.inventory_nodes() {
             Some(nodes) => nodes.apply_to(&Arc::new(plan)),
@@ -58,8 +58,9 @@ impl LiveServer {
         }
     }
 
-    /// Creates the starting state for simulations of the compiled configuration `plan` from the running server's
-    /// state, with the nodes that `down` selects down as well. Also describes that state and what it lacks.
+    /// Creates the starting state for simulations of the compiled configuration `plan` from the running
+    /// server's state, with the nodes that `down` selects down as well. Also describes that state and what it
+    /// lacks.
     pub(crate) fn start_simulation(
         &self,
         plan: &Arc<Plan>,
@@ -78,8 +79,8 @@ impl LiveServer {
         (SimulationBaseline::from_publisher(publisher, down, now), notes)
     }
 
-    /// Changes this copy of the server's state so that recovered nodes have already regained all of their traffic.
-    /// Returns whether any were still regaining it under the compiled configuration `plan`.
+    /// Changes this copy of the server's state so that recovered nodes have already regained all of their
+    /// traffic. Returns whether any were still regaining it under the compiled configuration `plan`.
     pub(crate) fn finish_slow_starts(&mut self, plan: &Arc<Plan>) -> bool {
         let (simulation, _) = self.start_simulation(plan, &[]);
         self.state.targets.iter_mut().for_each(|target| target.recovered_ms_ago = None);
@@ -87,8 +88,8 @@ impl LiveServer {
         simulation.snapshot.pools.iter().any(|pools| is_in_slow_start(pools))
     }
 
-    /// Adds a warning to `notes` if the server is not running the services, policies, health checks and clusters
-    /// of the compiled configuration `plan`. `subject` names that configuration in the warning.
+    /// Adds a warning to `notes` if the server is not running the services, policies, health checks and
+    /// clusters of the compiled configuration `plan`. `subject` names that configuration in the warning.
     pub(crate) fn check_configuration(&self, plan: &Plan, subject: &str, notes: &mut LiveNotes) {
         // Both sides must pass through the parser, which can change the last digit of a number.
         let mut local: Value = serde_json::from_str(&plan.to_json(None).to_string()).unwrap_or_default();

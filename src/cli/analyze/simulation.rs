@@ -1,5 +1,5 @@
-//! Simulates node failures for `drill`, `diff` and `explain`. A simulation starts either with all nodes up or from
-//! the state of a running server. The nodes given with --down are down in both cases.
+//! Simulates node failures for `drill`, `diff` and `explain`. A simulation starts either with all nodes up or
+//! from the state of a running server. The nodes given with --down are down in both cases.
 #![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
 use std::cell::{OnceCell, RefCell};
@@ -63,8 +63,9 @@ impl SimulationBaseline {
         SimulationBaseline { publisher, snapshot: before.unwrap_or_default(), down: down.to_vec(), now }
     }
 
-    /// Predicts the snapshot (the state that queries are answered from) after the nodes that `kill` selects have
-    /// failed and load balancing has settled. Also returns the instant that its ages and deadlines refer to.
+    /// Predicts the snapshot (the state that queries are answered from) after the nodes that `kill` selects
+    /// have failed and load balancing has settled. Also returns the instant that its ages and deadlines refer
+    /// to.
     pub(super) fn predict_snapshot(
         &self,
         kill: &[NodeSelector],
@@ -78,8 +79,8 @@ impl SimulationBaseline {
     }
 
     /// Converts `counts`, a server's numbers of answers by cluster since it started, to the numbers that the
-    /// clusters would have had in this state. The traffic of a cluster that is out of rotation then counts for
-    /// the clusters that have taken it over.
+    /// clusters would have had in this state. The traffic of a cluster that is out of rotation then counts
+    /// for the clusters that have taken it over.
     pub(crate) fn reassign_answer_counts(
         &self,
         counts: &BTreeMap<Arc<str>, u64>,

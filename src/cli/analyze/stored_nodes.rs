@@ -88,9 +88,9 @@ pub(crate) fn add_stored_nodes(plan: Plan, state_dir: &Path) -> Arc<Plan> {
     stored.apply_to(&Arc::new(plan))
 }
 
-/// Returns the compiled configuration `plan` with the addresses that clusters have registered by DNS UPDATE as
-/// nodes, and the records of its dynamic zones. Reads them from the journal in `state_dir`. Without any records,
-/// the plan keeps its placeholders, as if every cluster had registered every name.
+/// Returns the compiled configuration `plan` with the addresses that clusters have registered by DNS UPDATE
+/// as nodes, and the records of its dynamic zones. Reads them from the journal in `state_dir`. Without any
+/// records, the plan keeps its placeholders, as if every cluster had registered every name.
 pub(crate) fn add_dynamic_nodes(plan: Arc<Plan>, state_dir: &Path) -> (Arc<Plan>, DynamicZones) {
     let journal = plan
         .accepts_updates()

@@ -55,8 +55,8 @@ pub(super) struct DrillArgs {
     /// Output format
     #[arg(long, value_enum, default_value_t = ImpactFormat::Text)]
     format: ImpactFormat,
-    /// Start from the running server's current health, overrides and inventory nodes, and weight clients by how
-    /// often it has returned each cluster; the weights apply to rerouted traffic, cluster load and
+    /// Start from the running server's current health, overrides and inventory nodes, and weight clients by
+    /// how often it has returned each cluster; the weights apply to rerouted traffic, cluster load and
     /// --fail-if-moved
     #[arg(long)]
     live: bool,

@@ -24,8 +24,8 @@ pub(crate) struct StatusArgs {
     /// Show the nameservers in the fleet and whether they are in sync
     #[arg(long)]
     fleet: bool,
-    /// Exit like a monitoring plugin, with 0 (OK), 1 (warning), 2 (critical) or 3 (unknown), and print one line
-    /// unless --format or --fleet is set
+    /// Exit like a monitoring plugin, with 0 (OK), 1 (warning), 2 (critical) or 3 (unknown), and print one
+    /// line unless --format or --fleet is set
     #[arg(long)]
     check: bool,
     #[command(flatten)]
@@ -48,8 +48,8 @@ impl StatusArgs {
         }
     }
 
-    /// Reports the server's health like a monitoring plugin, and returns the corresponding exit status. `reply`
-    /// is the server's status as JSON, or the reason why it is unavailable.
+    /// Reports the server's health like a monitoring plugin, and returns the corresponding exit status.
+    /// `reply` is the server's status as JSON, or the reason why it is unavailable.
     fn run_check(&self, reply: Result<String, String>) -> ExitCode {
         let is_one_line = self.format.is_none() && !self.fleet;
         let parsed = reply.and_then(|reply| Ok((parse_reply::<status::ServerStatus>(&reply)?, reply)));
@@ -67,8 +67,8 @@ impl StatusArgs {
         state.exit_code()
     }
 
-    /// Prints `reply`, the server's status as JSON, in the selected format. The default is text on a terminal or
-    /// with `--fleet`, and JSON otherwise.
+    /// Prints `reply`, the server's status as JSON, in the selected format. The default is text on a terminal
+    /// or with `--fleet`, and JSON otherwise.
     fn print_status(&self, reply: &str) -> ExitCode {
         let default_format = if io::stdout().is_terminal() { OutputFormat::Text } else { OutputFormat::Json };
         match self.format.unwrap_or(if self.fleet { OutputFormat::Text } else { default_format }) {

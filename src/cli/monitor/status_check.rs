@@ -15,8 +15,8 @@ pub(super) enum PluginState {
 }
 
 impl PluginState {
-    /// Rates a server's `status` by its most severe problem. A server that is withdrawn or shutting down gets at
-    /// least a warning, and the health of one that is still starting is unknown.
+    /// Rates a server's `status` by its most severe problem. A server that is withdrawn or shutting down gets
+    /// at least a warning, and the health of one that is still starting is unknown.
     pub(super) fn from_status(status: &ServerStatus) -> PluginState {
         let worst = status.problems().iter().map(|problem| problem.severity).max();
         if worst == Some(AlertSeverity::Critical) || !status.account.are_viewers_served() {

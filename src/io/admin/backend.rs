@@ -76,8 +76,8 @@ pub trait AdminBackend: Send + Sync {
     /// latest drill. A drill ends early unless it is polled by ID.
     async fn poll_drill(&self, id: Option<u64>) -> Result<DrillStatus, AdminError>;
 
-    /// Returns the node health, operator overrides, manual failback state and inventory nodes that answers are
-    /// currently based on, from which commands such as `drill --live` start their predictions.
+    /// Returns the node health, operator overrides, manual failback state and inventory nodes that answers
+    /// are currently based on, from which commands such as `drill --live` start their predictions.
     async fn live_state(&self) -> Result<LiveState, AdminError>;
 
     /// Returns the state of the current or latest handover to a new server process (`steerdns replace`).

@@ -222,8 +222,8 @@ impl AdminBackend for ServerBackend {
         self.context.requests.call(|reply| PublisherRequest::PollDrill(id, reply)).await
     }
 
-    /// Returns the node health, operator overrides, manual failback state and inventory nodes that answers are
-    /// currently based on, from which commands such as `drill --live` start their predictions.
+    /// Returns the node health, operator overrides, manual failback state and inventory nodes that answers
+    /// are currently based on, from which commands such as `drill --live` start their predictions.
     async fn live_state(&self) -> Result<LiveState, AdminError> {
         self.context.requests.call(PublisherRequest::ExportLiveState).await
     }

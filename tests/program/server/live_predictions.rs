@@ -73,10 +73,8 @@ fn live_diff_and_explain_do_not_fail_over_to_a_cluster_that_is_down() {
     // The new version drains fra.
     let (changed, old_path) = (ServerFixture::new(), fixture.config_path());
     let clusters = std::fs::read_to_string(fixture.path("zones/clusters.toml")).unwrap();
-    changed.write_file(
-        "zones/clusters.toml",
-        &clusters.replace("[cluster.fra]\n", "[cluster.fra]\ndrain = \"a test\"\n"),
-    );
+    let drained = "[cluster.fra]\noverride = { verdict = \"drain\", why = \"a test\" }\n";
+    changed.write_file("zones/clusters.toml", &clusters.replace("[cluster.fra]\n", drained));
     let new_path = changed.config_path();
     let [old, new] = [&old_path, &new_path].map(|path| path.to_str().unwrap());
     let diff = run_json(&server, &["diff", old, new, "--live"]);

@@ -230,8 +230,9 @@ impl<'s> ImpactBaseline<'s> {
         self.compute_cluster_demand(snapshot).iter().map(|demand| demand * load_per_demand).collect()
     }
 
-    /// Moves `counts`, the numbers of answers by cluster key that this baseline was built from, along with their
-    /// clients to the clusters that serve those clients in `current`, a snapshot of the same configuration.
+    /// Moves `counts`, the numbers of answers by cluster key that this baseline was built from, along with
+    /// their clients to the clusters that serve those clients in `current`, a snapshot of the same
+    /// configuration.
     ///
     /// A server counts answers since it started, so a cluster that is down now still has the count of clients
     /// that have failed over. A cluster without clients in the baseline, such as a standby, keeps its count.

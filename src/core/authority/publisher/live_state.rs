@@ -1,8 +1,8 @@
 //! The state of a running server that its answers depend on, in addition to its configuration.
 //!
-//! Commands such as `drill --live` need the GeoIP tables, which a server does not keep in memory. They therefore
-//! fetch this state and simulate in their own process. It refers to everything by name, so that `diff --live`
-//! can apply it to another version of the configuration.
+//! Commands such as `drill --live` need the GeoIP tables, which a server does not keep in memory. They
+//! therefore fetch this state and simulate in their own process. It refers to everything by name, so that
+//! `diff --live` can apply it to another version of the configuration.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -88,8 +88,8 @@ pub struct OmittedState {
 }
 
 impl Publisher {
-    /// Returns the node health, operator overrides, manual failback state and inventory nodes that answers are
-    /// currently based on, for predictions in another process.
+    /// Returns the node health, operator overrides, manual failback state and inventory nodes that answers
+    /// are currently based on, for predictions in another process.
     pub fn export_live_state(&self, now: Instant) -> LiveState {
         let overrides = self.overrides.active_overrides().map(|entry| LiveOverride {
             target: entry.target.to_string(),
@@ -131,7 +131,8 @@ impl Publisher {
     /// Creates a publisher for simulations that starts from `state`, the health and overrides of a running
     /// server. The compiled configuration `plan` must already have that server's inventory nodes.
     ///
-    /// Addresses that the server does not probe are assumed to be up. Also returns the keys of their clusters.
+    /// Addresses that the server does not probe are assumed to be up. Also returns the keys of their
+    /// clusters.
     pub fn from_live_state(
         plan: Arc<Plan>,
         state: &LiveState,
@@ -171,8 +172,8 @@ impl LiveOverride {
 }
 
 impl LiveFailback {
-    /// Converts a cluster's manual failback state to the form that a publisher restores. Returns `None` if its
-    /// address family is invalid.
+    /// Converts a cluster's manual failback state to the form that a publisher restores. Returns `None` if
+    /// its address family is invalid.
     fn to_stored(&self) -> Option<StoredFailback> {
         let (cluster, check) = (Arc::clone(&self.cluster), Arc::clone(&self.check));
         Some(StoredFailback {

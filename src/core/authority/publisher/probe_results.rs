@@ -56,8 +56,8 @@ impl Publisher {
         self.changes.deferred_failures.extend(report.deferred_failures);
     }
 
-    /// Marks the health status `changes` that concern nodes from an inventory that were still booting. Call this
-    /// before applying the changes.
+    /// Marks the health status `changes` that concern nodes from an inventory that were still booting. Call
+    /// this before applying the changes.
     fn mark_starting_nodes(&self, changes: &mut [VerdictChange]) {
         let pending = self.pending_reload.as_ref().map(|pending| &pending.health);
         let mut started = HashSet::new();

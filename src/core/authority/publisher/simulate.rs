@@ -44,8 +44,8 @@ impl Publisher {
 
     /// Returns what a simulated failure would newly take down: the groups of services with no cluster left,
     /// and the clusters with fewer healthy nodes than `min_nodes`. `after` is the snapshot from
-    /// [`Publisher::simulate_failure`] or [`Publisher::simulate_override`], which is compared with the current
-    /// state.
+    /// [`Publisher::simulate_failure`] or [`Publisher::simulate_override`], which is compared with the
+    /// current state.
     pub fn find_new_outages(&self, after: &Snapshot) -> (Vec<&ServiceGroup>, Vec<ClusterId>) {
         let newly_down =
             self.all_down.iter().zip(&after.all_down).map(|(was_down, is_down)| !was_down && *is_down);
@@ -115,7 +115,8 @@ impl Publisher {
     /// Builds the snapshot (the state that queries are answered from) for other node `health` and operator
     /// `overrides` than the publisher's own. They may differ from those only in the `touched` clusters.
     ///
-    /// The result shows the lasting state: after a total outage, recovered clusters do not wait for the others.
+    /// The result shows the lasting state: after a total outage, recovered clusters do not wait for the
+    /// others.
     fn simulate_snapshot(
         &self,
         health: &HealthTable,

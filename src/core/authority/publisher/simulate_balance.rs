@@ -40,9 +40,9 @@ pub fn predict_snapshot(
     predict_from_state(&publisher, &before, is_down, locations, peak_utilization, now)
 }
 
-/// Predicts a server's snapshot a few minutes after the probed addresses that match `is_down` failed, starting
-/// from the health and overrides in `publisher`, whose latest snapshot is `before`. If clusters report load, the
-/// busiest one is assumed to have been at `peak_utilization` of its capacity.
+/// Predicts a server's snapshot a few minutes after the probed addresses that match `is_down` failed,
+/// starting from the health and overrides in `publisher`, whose latest snapshot is `before`. If clusters
+/// report load, the busiest one is assumed to have been at `peak_utilization` of its capacity.
 pub fn predict_from_state(
     publisher: &Publisher,
     before: &Snapshot,

@@ -107,11 +107,11 @@ impl HealthTable {
         self.entries.iter().map(export).collect()
     }
 
-    /// Gives each probed address the health that it has on a running server, according to `live`. `regions` has
-    /// the names of the configured probe regions, in order.
+    /// Gives each probed address the health that it has on a running server, according to `live`. `regions`
+    /// has the names of the configured probe regions, in order.
     ///
-    /// If a node, cluster or health check has another name on that server, uses the entry for the same address.
-    /// Leaves addresses without any entry unchanged, and returns the keys of their clusters.
+    /// If a node, cluster or health check has another name on that server, uses the entry for the same
+    /// address. Leaves addresses without any entry unchanged, and returns the keys of their clusters.
     pub(crate) fn import_health(
         &mut self,
         live: &[LiveTargetHealth],
@@ -136,8 +136,9 @@ impl HealthTable {
 }
 
 impl LiveTargetHealth {
-    /// Ranks how well this entry stands in for the same address under the cluster, node and health check names
-    /// in `key`; higher is better. Like a reload, prefers an entry that is up among equally similar ones.
+    /// Ranks how well this entry stands in for the same address under the cluster, node and health check
+    /// names in `key`; higher is better. Like a reload, prefers an entry that is up among equally similar
+    /// ones.
     fn similarity_to(&self, key: &TargetKey) -> [bool; 4] {
         [
             self.check == key.check,

@@ -281,6 +281,8 @@ fn detect_cluster_outage(
                 "cluster {cluster} is down for {family}: {} {}{}{}",
                 match pool.status {
                     PoolStatus::Drained => "only drained nodes are healthy".to_owned(),
+                    _ if pool.has_healthy_withdrawn_node() =>
+                        "only nodes that are forced down are healthy".to_owned(),
                     _ => format!("0/{} nodes healthy", pool.node_count()),
                 },
                 details(),

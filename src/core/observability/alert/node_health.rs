@@ -196,6 +196,12 @@ impl<'s> PoolEvaluation<'s> {
         states.filter(|states| is_failing(states))
     }
 
+    /// Returns whether an address passes this health check, but an operator's `drain` or `down` override
+    /// keeps it out of DNS responses.
+    pub(super) fn has_healthy_withdrawn_node(&self) -> bool {
+        self.members().any(|member| member.is_withdrawn() && self.verdict(&member) == Some(Verdict::Up))
+    }
+
     /// Returns the health check's verdict on the node address `member`, or `None` if nothing probes it.
     pub(super) fn verdict(&self, member: &PoolMember<'_>) -> Option<Verdict> {
         self.combined_verdict(self.check, member.index)

@@ -41,7 +41,8 @@ pub struct ExplainedCluster {
     /// `withdrawn`; `absent` if the cluster has not registered the dynamic name.
     #[serde(rename = "standing")]
     pub pool_status: &'static str,
-    /// Whether the cluster is `withdrawn` only because its nodes come from an inventory and are still booting.
+    /// Whether the cluster is `withdrawn` only because its nodes come from an inventory and are still
+    /// booting.
     #[serde(rename = "starting", skip_serializing_if = "std::ops::Not::not")]
     pub is_starting: bool,
     /// How many seconds ago the cluster failed, if it has recovered and is waiting for a manual failback

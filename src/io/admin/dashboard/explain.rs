@@ -185,8 +185,8 @@ fn render_ranked_entries(entries: &[&Value], explanation: &Value, show_costs: bo
     }
 }
 
-/// Returns the status that `key` holds in `item`, a cluster or node address of the `/explain` JSON, or `starting`
-/// while it is still booting.
+/// Returns the status that `key` holds in `item`, a cluster or node address of the `/explain` JSON, or
+/// `starting` while it is still booting.
 fn display_status<'v>(item: &'v Value, key: &str) -> &'v str {
     if item["starting"] == true { "starting" } else { json_str(&item[key]) }
 }

@@ -177,7 +177,8 @@ async fn get_drill(
         .map_err(|error| ApiError::new(StatusCode::NOT_FOUND, error.message))
 }
 
-/// Handles `GET /live-state`: returns the node health, overrides and inventory nodes that answers are based on.
+/// Handles `GET /live-state`: returns the node health, overrides and inventory nodes that answers are based
+/// on.
 async fn get_live_state(
     _: ReadAccess,
     State(backend): State<SharedBackend>,
