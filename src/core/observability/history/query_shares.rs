@@ -23,6 +23,9 @@ const RATE_INTERVAL: Duration = Duration::from_secs(60);
 /// Nothing is learned from a smaller fraction of the clients than this. One hash slot is 1.6%.
 const MIN_OBSERVED_FRACTION: f64 = 0.01;
 
+/// The number of answers so far, by answer counter (one for each service and cluster) and reason.
+type CounterValues = HashMap<(AnswerCounterId, ChoiceReason), u64>;
+
 /// Learns which share of the steered queries comes from the clients that prefer each cluster.
 #[derive(Debug, Default)]
 pub(super) struct QueryShareEstimator {
@@ -31,7 +34,7 @@ pub(super) struct QueryShareEstimator {
     /// The estimated share of queries that get no address, which no answer counter includes.
     unanswered_share: f64,
     /// When the answer counters were last read, and their values.
-    last_reading: Option<(Instant, HashMap<(AnswerCounterId, ChoiceReason), u64>)>,
+    last_reading: Option<(Instant, CounterValues)>,
     /// The time and the number of queries since the query rate was last reported.
     unreported: (Duration, u64),
     has_reported_rate: bool,
