@@ -213,8 +213,11 @@ fn build_peer(sim: &SimServer, region: &str, down: &BTreeSet<IpAddr>) -> QuorumP
             status: if down.contains(&target.spec.key.address) { VoteStatus::Down } else { VoteStatus::Up },
             drain_flag: false,
         });
-        let votes =
-            ClusterVotes { targets_fingerprint: fingerprint_targets(targets.iter()), votes: votes.collect() };
+        let votes = ClusterVotes {
+            target_hashes: Default::default(),
+            targets_fingerprint: fingerprint_targets(targets.iter()),
+            votes: votes.collect(),
+        };
         (Arc::<str>::from(*key), Arc::new(votes))
     });
     QuorumPeer {
