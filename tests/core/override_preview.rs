@@ -78,7 +78,8 @@ fn summarize_rotation(snapshot: &Snapshot) -> Vec<(PoolStatus, u64, String)> {
 /// Predicts the effect of `change`, applies it, waits for `settle_time`, and checks that the same nodes are in
 /// rotation as predicted. Returns the predicted moves, such as `sin -> fra 100%`.
 fn predict_and_apply(sim: &mut SimServer, change: OverrideChange, settle_time: Duration) -> Vec<String> {
-    let [before, after] = sim.publisher().simulate_override_change(&change, sim.now);
+    let before = sim.publisher().simulate_failure(|_| false, sim.now);
+    let after = sim.publisher().simulate_override_change(&change, sim.now);
     assert_eq!(summarize_rotation(&before), summarize_rotation(&sim.snapshot));
     sim.handle_event(PublisherEvent::Override(change));
     sim.advance(settle_time);

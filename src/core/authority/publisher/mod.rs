@@ -16,7 +16,6 @@ mod probe_results;
 mod reloads;
 mod simulate;
 pub mod simulate_balance;
-mod simulate_override;
 mod spare_capacity;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -10,7 +10,8 @@ use super::pools::{PoolInputs, build_cluster_pools};
 use super::spare_capacity::{SpareCapacity, mostly_failing_clusters};
 use crate::authority::plan::{Plan, ServiceGroup};
 use crate::authority::snapshot::{ClusterPools, Snapshot};
-use crate::health::overrides::{OverrideChange, OverrideStore, RuntimeOverride};
+use crate::health::failback::FailbackTracker;
+use crate::health::overrides::{ClearScope, OverrideChange, OverrideStore, RuntimeOverride};
 use crate::health::state_table::HealthTable;
 use crate::health::target::{ProbeTarget, TargetId};
 use crate::health::verdict::Verdict;
@@ -96,7 +97,7 @@ impl Publisher {
                 undo.push(health.simulate_verdict(id, Verdict::Down, now));
             }
         }
-        let snapshot = self.simulate_snapshot(health, &self.overrides, touched, now);
+        let snapshot = self.simulate_snapshot(health, &self.overrides, &self.failbacks, touched, now);
         // Undo in reverse order, because a target may have been forced down twice.
         undo.into_iter().rev().for_each(|undo| health.undo_simulation(undo));
         snapshot
@@ -106,16 +107,33 @@ impl Publisher {
     /// override `entry`, such as a drain, took effect at `now`, even if it is scheduled for later. Does not
     /// modify the publisher.
     pub fn simulate_override(&self, entry: &RuntimeOverride, now: Instant) -> Snapshot {
-        let (mut overrides, inventory) = (self.overrides.clone(), &self.plan.inventory);
         let immediate = RuntimeOverride { since: now, scheduled_start: None, ..entry.clone() };
-        overrides.apply_change(OverrideChange::Set(immediate), &mut Vec::new());
-        let mut touched = self.dirty.clone();
-        touched.extend(inventory.ids().filter(|id| entry.target.matches_cluster(inventory.cluster(*id))));
-        self.simulate_snapshot(&self.health, &overrides, touched, now)
+        self.simulate_override_change(&OverrideChange::Set(immediate), now)
     }
 
-    /// Builds the snapshot (the state that queries are answered from) for other node `health` and operator
-    /// `overrides` than the publisher's own. They may differ from those only in the `touched` clusters.
+    /// Returns the snapshot (the state that queries are answered from) that would result from `change`, which
+    /// sets or clears an operator's override such as a drain. Does not modify the publisher.
+    ///
+    /// If the change releases a cluster that awaits manual failback, the snapshot shows the state after all
+    /// of its clients have returned.
+    pub fn simulate_override_change(&self, change: &OverrideChange, now: Instant) -> Snapshot {
+        let inventory = &self.plan.inventory;
+        let (mut overrides, mut failbacks) = (self.overrides.clone(), self.failbacks.clone());
+        overrides.apply_change(change.clone(), &mut Vec::new());
+        if let OverrideChange::Clear(target, ClearScope::All) = change {
+            for cluster in self.releasable_clusters(target).into_iter().map(|id| inventory.cluster(id)) {
+                let released_at = now.checked_sub(cluster.slow_start).unwrap_or(now);
+                failbacks.clear_failed(|key| key == &*cluster.key, released_at);
+            }
+        }
+        let mut touched = self.dirty.clone();
+        touched.extend(inventory.ids().filter(|id| change.target().matches_cluster(inventory.cluster(*id))));
+        self.simulate_snapshot(&self.health, &overrides, &failbacks, touched, now)
+    }
+
+    /// Builds the snapshot (the state that queries are answered from) for other node `health`, operator
+    /// `overrides` and manual `failbacks` than the publisher's own. They may differ from those only in the
+    /// `touched` clusters.
     ///
     /// The result shows the lasting state: after a total outage, recovered clusters do not wait for the
     /// others.
@@ -123,6 +141,7 @@ impl Publisher {
         &self,
         health: &HealthTable,
         overrides: &OverrideStore,
+        failbacks: &FailbackTracker,
         touched: BTreeSet<ClusterId>,
         now: Instant,
     ) -> Snapshot {
@@ -134,7 +153,7 @@ impl Publisher {
                 plan,
                 health_table: health,
                 overrides,
-                failbacks: &self.failbacks,
+                failbacks,
                 probe_shares: &self.fleet.probe_shares,
                 spare_capacity,
                 region,

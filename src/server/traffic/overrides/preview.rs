@@ -111,7 +111,10 @@ pub(crate) fn simulate_change(
         }));
     }
     Ok(SimulatedOverride {
-        snapshots: Box::new(publisher.simulate_override_change(&change, now)),
+        snapshots: Box::new([
+            publisher.simulate_failure(|_| false, now),
+            publisher.simulate_override_change(&change, now),
+        ]),
         warnings: effect.warnings.lines().filter(|line| !line.is_empty()).map(str::to_owned).collect(),
         removes_last_node: effect.removes_last_node,
         notes,
