@@ -22,6 +22,7 @@ use steerdns_config::text::duration;
 use steerdns_config::text::wording;
 use steerdns_core::authority::impact::clients::describe_names_losing_answers;
 use steerdns_core::authority::impact::estimate::{ClusterEstimate, FailoverEstimate, estimate_failover};
+use steerdns_core::authority::impact::last_resort::find_last_resort_clusters;
 use steerdns_core::authority::plan::ServiceGroup;
 use steerdns_core::authority::publisher::Publisher;
 use steerdns_core::authority::snapshot::Snapshot;
@@ -29,7 +30,7 @@ use steerdns_core::health::overrides::{
     ClearScope, MAX_OVERRIDES, MAX_TEXT_CHARS, NodeSelector, OverrideChange, OverrideEvent, OverrideStage,
     RuntimeOverride, ScheduledStart,
 };
-use steerdns_core::topology::cluster::OverrideKind;
+use steerdns_core::topology::cluster::{ClusterId, OverrideKind};
 use steerdns_io::admin::error::AdminError;
 use steerdns_io::admin::events::EventKind;
 use steerdns_io::admin::requests::OverrideRequest;
@@ -92,7 +93,13 @@ impl OverrideEffect {
     /// # Errors
     /// If the override is active but was not persisted, returns the same text followed by the write error.
     pub(crate) fn into_message(self) -> Result<String, AdminError> {
-        let OverrideEffect { summary, snapshots, warnings, write_error, change, .. } = self;
+        let OverrideEffect { summary, snapshots, mut warnings, removes_last_node, write_error, change } =
+            self;
+        if let Some([before, after]) = snapshots.as_deref().filter(|_| !removes_last_node) {
+            for warning in describe_new_last_resorts(before, after) {
+                let _ = write!(warnings, "\n{warning}");
+            }
+        }
         let traffic_shift = snapshots
             .map(|snapshots| describe_traffic_shift(&snapshots[0], &snapshots[1]))
             .unwrap_or_default();
@@ -364,6 +371,17 @@ fn describe_traffic_shift(before: &Snapshot, after: &Snapshot) -> String {
             format!("\nclients move to {}", format_list(other_clusters, other_clusters.len() > 1))
         }
     }
+}
+
+/// Returns a warning for each of the first few drained clusters that serve clients as a last resort in the
+/// serving state `after`, but not in `before`.
+fn describe_new_last_resorts(before: &Snapshot, after: &Snapshot) -> Vec<String> {
+    let [old, new] = [before, after].map(find_last_resort_clusters);
+    let describe = |id: &ClusterId| {
+        let key = &after.plan.inventory.cluster(*id).key;
+        format!("{key} will serve clients although it is drained, because they have no other healthy cluster")
+    };
+    new.difference(&old).take(MAX_LISTED_CLUSTERS).map(describe).collect()
 }
 
 /// Returns warning text with one line for each service that the override `entry` (such as a drain) leaves

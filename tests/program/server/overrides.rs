@@ -171,6 +171,18 @@ fn an_override_of_all_nodes_prints_a_warning() {
     assert!(message.contains("`all_down`"), "{message}");
 }
 
+#[test]
+fn draining_the_last_undrained_cluster_succeeds_with_a_warning() {
+    let fixture = ServerFixture::new();
+    let server = fixture.start_warm_server();
+    let drain = |cluster: &str| server.cli_stdout(&[&["drain", cluster], &BY_ANA[..]].concat());
+    let message = drain("fra");
+    assert!(!message.contains("although it is drained"), "{message}");
+    let message = drain("sin");
+    assert!(message.contains("sin will serve clients although it is drained"), "{message}");
+    assert_eq!(resolve_play(&server, SINGAPORE), SINGAPORE_ADDRESSES);
+}
+
 /// An operator can remove a broken node from rotation even if the configuration is invalid.
 #[test]
 fn overrides_are_accepted_while_the_configuration_is_invalid() {

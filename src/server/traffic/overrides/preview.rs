@@ -4,13 +4,14 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Instant;
 
-use super::{MAX_LISTED_CLUSTERS, MAX_LISTED_TARGETS, prepare_change, validate_request};
+use super::{
+    MAX_LISTED_CLUSTERS, MAX_LISTED_TARGETS, describe_new_last_resorts, prepare_change, validate_request,
+};
 use crate::alerts::unix_now;
 use crate::publishing::handle::ServerHandle;
 use crate::publishing::requests::{PublisherRequest, shutting_down};
 use steerdns_config::text::{duration, wording};
 use steerdns_core::authority::impact::estimate::{EstimatedMove, estimate_failover};
-use steerdns_core::authority::impact::last_resort::find_last_resort_clusters;
 use steerdns_core::authority::publisher::Publisher;
 use steerdns_core::authority::snapshot::Snapshot;
 use steerdns_core::health::overrides::{NodeSelector, OverrideChange, RuntimeOverride};
@@ -152,17 +153,6 @@ fn describe_remaining_overrides(target: &NodeSelector, after: &Snapshot) -> Opti
     }
     (count > 0)
         .then(|| format!("Another override still applies to {}.", wording::format_count(count, "node")))
-}
-
-/// Returns a warning for each of the first few drained clusters that serve clients as a last resort in the
-/// serving state `after`, but not in `before`.
-fn describe_new_last_resorts(before: &Snapshot, after: &Snapshot) -> Vec<String> {
-    let [old, new] = [before, after].map(find_last_resort_clusters);
-    let describe = |id: &ClusterId| {
-        let key = &after.plan.inventory.cluster(*id).key;
-        format!("{key} will serve clients although it is drained, because they have no other healthy cluster")
-    };
-    new.difference(&old).take(MAX_LISTED_CLUSTERS).map(describe).collect()
 }
 
 /// Returns the clients that move when the serving state `before` becomes `after`, largest share first, and
