@@ -9,15 +9,13 @@ use std::sync::Arc;
 
 use serde_json::json;
 
+use super::answer_weights::AnswerWeights;
 use super::git_revision::GitRevision;
 use super::live_notes::LiveNotes;
 use super::live_server::LiveServer;
 use super::simulation::{SimulatedFailure, SimulationBaseline};
 use super::stored_nodes::StoredNodes;
-use crate::cli::drill::{
-    FailureDomain, ImpactFormat, NO_QUERIES_WARNING, ROUNDING_TOLERANCE, check_moved_limit,
-    fetch_answer_counts, parse_percent,
-};
+use crate::cli::drill::{FailureDomain, ImpactFormat, ROUNDING_TOLERANCE, check_moved_limit, parse_percent};
 use crate::cli::support::control_client::ControlClient;
 use crate::cli::{ConfigArgs, print_stdout, report_failure};
 use steerdns_config::diagnostic::render;
@@ -57,7 +55,7 @@ pub(crate) struct DiffArgs {
     #[arg(long, value_enum, default_value_t = ImpactFormat::Text)]
     format: ImpactFormat,
     /// Start from the running server's current health, overrides and inventory nodes, and also show the share
-    /// of queries affected, based on how often it has returned each cluster
+    /// of queries affected, based on how often it has recently returned each cluster
     #[arg(long)]
     live: bool,
     /// Assumed utilization of the busiest cluster, as a percentage of its `capacity`
@@ -120,12 +118,12 @@ impl DiffArgs {
         });
         old.add_stored_nodes(&stored);
         new.add_stored_nodes(&stored);
-        let counts = if self.live { fetch_answer_counts(&server)? } else { None };
-        let mut change = ChangeReport::new(&old.as_side(), &new.as_side(), counts.as_ref());
+        let weights = if self.live { AnswerWeights::fetch(&server)? } else { AnswerWeights::AddressSpace };
+        let mut change = ChangeReport::new(&old.as_side(), &new.as_side(), weights.by_cluster());
         if !change.is_empty() {
             change.broken.extend(self.find_regressions(&old, &new));
         }
-        let notes = live.map(|live| apply_live_state(&mut change, live, [&old, &new], counts.as_ref()));
+        let notes = live.map(|live| apply_live_state(&mut change, live, [&old, &new], &weights));
         change.broken.extend(new.removed_expectations(&old));
         if old.plan.accepts_updates() {
             // This works only where the server's state directory is available, as on a nameserver.
@@ -377,13 +375,13 @@ impl ConfigVersion {
 }
 
 /// Replaces `change`, the comparison of the `old` and `new` configuration with all nodes healthy, by their
-/// comparison in the state of the running server `live`, and returns notes on that state. `counts` has the
+/// comparison in the state of the running server `live`, and returns notes on that state. `weights` has the
 /// server's number of answers by cluster. Keeps the broken guarantees, because an outage must not hide them.
 fn apply_live_state(
     change: &mut ChangeReport,
     mut live: LiveServer,
     [old, new]: [&ConfigVersion; 2],
-    counts: Option<&BTreeMap<Arc<str>, u64>>,
+    weights: &AnswerWeights,
 ) -> LiveNotes {
     // The comparison requires that all clients with the same cluster ranking get the same cluster.
     let had_slow_starts = live.finish_slow_starts(&old.plan);
@@ -394,10 +392,8 @@ fn apply_live_state(
         notes.add_warning("this prediction applies once the current slow starts have finished");
     }
     live.check_configuration(&old.plan, "the old version", &mut notes);
-    let counts = counts.map(|counts| before.reassign_answer_counts(counts, &old.locations));
-    if counts.is_none() {
-        notes.add_warning(NO_QUERIES_WARNING);
-    }
+    let counts = weights.by_cluster().map(|counts| before.reassign_answer_counts(counts, &old.locations));
+    weights.add_warning_to(&mut notes);
     let current = ChangeReport::new(
         &DiffSide { snapshot: &before.snapshot, ..old.as_side() },
         &DiffSide { snapshot: &after.snapshot, ..new.as_side() },

@@ -1,5 +1,6 @@
 //! Commands that validate and analyze a configuration, and the `learn` command.
 
+pub(crate) mod answer_weights;
 pub(crate) mod check;
 pub(crate) mod diff;
 pub(crate) mod explain;

@@ -6,7 +6,7 @@ pub(crate) mod real;
 pub(crate) mod report;
 pub(crate) mod scheduled;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::process::ExitCode;
 use std::sync::Arc;
 
@@ -14,11 +14,11 @@ use serde_json::json;
 
 use self::real::LiveDrillArgs;
 use self::scheduled::{DrillRunOutcome, ScheduledDrillArgs};
+use super::analyze::answer_weights::AnswerWeights;
 use super::analyze::live_notes::LiveNotes;
 use super::analyze::live_server::LiveServer;
 use super::analyze::simulation::{FailureSimulator, SimulationBaseline};
 use super::analyze::stored_nodes::{add_dynamic_nodes, add_stored_nodes};
-use super::monitor::status_text::answer_counts;
 use super::support::control_client::ControlClient;
 use super::{print_stdout, report_failure};
 use steerdns_config::clusters::selectors::resolve_selector;
@@ -56,8 +56,8 @@ pub(super) struct DrillArgs {
     #[arg(long, value_enum, default_value_t = ImpactFormat::Text)]
     format: ImpactFormat,
     /// Start from the running server's current health, overrides and inventory nodes, and weight clients by
-    /// how often it has returned each cluster; the weights apply to rerouted traffic, cluster load and
-    /// --fail-if-moved
+    /// how often it has recently returned each cluster; the weights apply to rerouted traffic, cluster load
+    /// and --fail-if-moved
     #[arg(long)]
     live: bool,
     /// Assumed utilization of the busiest cluster, as a percentage of its `capacity`
@@ -141,10 +141,6 @@ pub(super) const ROUNDING_TOLERANCE: f64 = 1e-9;
 const OFFLINE_NOTE: &str =
     "This simulation ignores current outages and runtime overrides; use `--live` to include them.";
 
-/// The warning for `--live` if the server has no query counts.
-pub(super) const NO_QUERIES_WARNING: &str =
-    "the server has not answered any service queries yet, so all shares are of address space";
-
 /// The exit status for a usage error.
 pub(super) const EXIT_USAGE: u8 = 2;
 
@@ -220,15 +216,11 @@ impl DrillArgs {
             Some(live) => {
                 let (simulation, mut notes) = live.start_simulation(&plan, &down);
                 live.check_configuration(&plan, "the configuration on disk", &mut notes);
-                let demand = match fetch_answer_counts(&self.server)? {
-                    Some(counts) => {
-                        DemandModel::AnswerCounts(simulation.reassign_answer_counts(&counts, &locations))
-                    }
-                    None => {
-                        notes.add_warning(NO_QUERIES_WARNING);
-                        DemandModel::AddressSpace
-                    }
-                };
+                let counts = AnswerWeights::fetch(&self.server)?;
+                counts.add_warning_to(&mut notes);
+                let demand = counts.by_cluster().map_or(DemandModel::AddressSpace, |counts| {
+                    DemandModel::AnswerCounts(simulation.reassign_answer_counts(counts, &locations))
+                });
                 (simulation, demand, Some(notes))
             }
             None => (SimulationBaseline::new(&plan, &down), DemandModel::AddressSpace, None),
@@ -393,15 +385,6 @@ pub(super) fn check_moved_limit(limit: Option<f64>, moved: f64, subject: &str) -
         moved * 100.0,
         limit * 100.0
     ))
-}
-
-/// Fetches how many DNS queries the running server has answered with each cluster's addresses since it
-/// started, by cluster name. Returns `None` if there were none.
-pub(super) fn fetch_answer_counts(server: &ControlClient) -> Result<Option<BTreeMap<Arc<str>, u64>>, String> {
-    let status = server.get_typed("/status")?;
-    let counts: BTreeMap<Arc<str>, u64> =
-        answer_counts(&status).into_iter().map(|(cluster, count)| (cluster.into(), count)).collect();
-    Ok(Some(counts).filter(|counts| counts.values().any(|count| *count > 0)))
 }
 
 /// Returns the error message for a drill that finds no node, cluster or region (`kind`) to fail: all are

@@ -234,7 +234,7 @@ impl<'s> ImpactBaseline<'s> {
     /// their clients to the clusters that serve those clients in `current`, a snapshot of the same
     /// configuration.
     ///
-    /// A server counts answers since it started, so a cluster that is down now still has the count of clients
+    /// The counts cover a past period, so a cluster that is down now may still have the count of clients
     /// that have failed over. A cluster without clients in the baseline, such as a standby, keeps its count.
     pub fn reassign_answer_counts(
         &self,
