@@ -16,10 +16,12 @@ use steerdns_core::observability::alert::display_state::{DisplayState, collect_n
 use steerdns_core::observability::alert::evaluate::health_conditions;
 use steerdns_core::observability::history::outages::{FailOpenPools, OutageTracker};
 use steerdns_core::observability::history::period::ClockReading;
+use steerdns_core::observability::history::report_text::build_report_document;
 use steerdns_core::topology::geo::location_table::LocationTable;
 use steerdns_core::topology::node_list::{InventoryEntry, NodeList};
 use steerdns_io::admin::explain_request::ExplainRequest;
 
+use crate::history::RecordedServer;
 use crate::support::dns_client::TestQuery;
 use crate::support::sim_server::{MemoryFiles, SimServer};
 
@@ -259,6 +261,29 @@ fn incident_reports_record_a_failure_only_after_the_first_success() {
     assert_eq!(count_outages(&sim), 0);
     sim.bring_down(&targets[0]);
     assert_eq!(count_outages(&sim), 1);
+}
+
+#[test]
+fn incident_reports_tell_a_cluster_without_started_nodes_from_one_that_is_down() {
+    let mut recorded = RecordedServer::from_sim(SimServer::start(&config_files("")).unwrap());
+    let record = |recorded: &mut RecordedServer| {
+        for _ in 0..3 {
+            recorded.sim.advance(Duration::from_secs(1));
+            recorded.record_snapshot();
+        }
+    };
+    record(&mut recorded);
+    let targets = list_two_nodes(&mut recorded.sim);
+    targets.iter().for_each(|target| recorded.sim.bring_up(target));
+    record(&mut recorded);
+    targets.iter().for_each(|target| recorded.sim.bring_down(target));
+    record(&mut recorded);
+    let mut report = recorded.build_report();
+    let flags: Vec<bool> = report.moves.iter().map(|shift| shift.key.scaled_to_zero).collect();
+    assert_eq!(flags, [true, false], "{:#?}", report.moves);
+    report.failures.clear();
+    let summary = build_report_document(&report, 0).summary;
+    assert!(summary[0].1.contains("sin was scaled to zero"), "{summary:?}");
 }
 
 #[test]

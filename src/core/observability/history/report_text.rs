@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::document::{ReportDocument, ReportRow, ReportSection};
-use super::entry::{DeliveryOutcome, format_actor};
+use super::entry::{DeliveryOutcome, TrafficShiftKey, format_actor};
 use super::period::WallTime;
 use super::report::{IncidentReport, NodeFailure};
 use crate::authority::impact::displaced::DisplacementReason;
@@ -320,6 +320,13 @@ impl ReportSectionBuilder<'_> {
             _ => full,
         }
     }
+}
+
+/// Says why the clients of a traffic shift did not get their preferred cluster, such as "sin was down".
+fn describe_shift_cause(key: &TrafficShiftKey) -> String {
+    let reason =
+        if key.scaled_to_zero { "was scaled to zero or starting up" } else { describe_skip_reason(key.why) };
+    format!("{} {reason}", key.from)
 }
 
 /// Returns why clients were routed past their preferred cluster, as a phrase to follow the cluster's name in

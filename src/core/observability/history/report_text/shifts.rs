@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
-    ReportSectionBuilder, describe_skip_reason, format_duration_ms, format_name_list, format_secs,
-    format_share,
+    ReportSectionBuilder, describe_shift_cause, describe_skip_reason, format_duration_ms, format_name_list,
+    format_secs, format_share,
 };
 use crate::authority::impact::displaced::DisplacementReason;
 use crate::authority::impact::text::format_percent;
@@ -75,7 +75,7 @@ impl ReportSectionBuilder<'_> {
         let shifts: Vec<&TrafficShift> = self.report.moves.iter().collect();
         let rows = self.traffic_shift_rows(&shifts, |key| {
             let unused = key.unused.as_ref().map(|unused| format!("; {}", describe_idle_cluster(unused)));
-            format!("{} {}{}", key.from, describe_skip_reason(key.why), unused.unwrap_or_default())
+            format!("{}{}", describe_shift_cause(key), unused.unwrap_or_default())
         });
         let mut section =
             self.build_section("Rerouted traffic", &SHIFT_COLUMNS, rows, "No clients were rerouted.");

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::{
-    ReportSectionBuilder, describe_skip_reason, format_interval_length, format_name_list, format_secs,
+    ReportSectionBuilder, describe_shift_cause, format_interval_length, format_name_list, format_secs,
     format_share, pluralize,
 };
 use crate::authority::impact::text::format_percent;
@@ -35,11 +35,9 @@ impl ReportSectionBuilder<'_> {
                 first.cluster,
                 first.cause
             ),
-            (None, Some(first)) => format!(
-                "No nodes were down. Rerouting started because {} {}.",
-                first.key.from,
-                describe_skip_reason(first.key.why)
-            ),
+            (None, Some(first)) => {
+                format!("No nodes were down. Rerouting started because {}.", describe_shift_cause(&first.key))
+            }
             (None, None) => "No nodes were down.".into(),
         }
     }
