@@ -27,7 +27,8 @@ pub(crate) fn log_membership_event(event: &MembershipEvent, stats: &ServerStats)
 }
 
 /// Describes how the nodes that a cluster has from its external inventory changed, such as
-/// `inventory of cluster sin: 2 nodes added, 1 node draining`.
+/// `inventory of cluster sin: 2 nodes added, 1 node draining`. Incident reports parse this text from stored
+/// history to add up the changes, so keep its format.
 fn describe_event(event: &MembershipEvent) -> String {
     let counts = [
         (event.added, "added"),

@@ -1,6 +1,7 @@
 //! Turns an [`IncidentReport`] into the summary, chart and tables of a postmortem document.
 
 mod chart;
+mod events;
 mod shifts;
 mod summary;
 
@@ -210,25 +211,6 @@ impl ReportSectionBuilder<'_> {
             &["Receiver", "Result", "Summary"],
             rows.collect(),
             "No notifications were sent.",
-        )
-    }
-
-    /// Builds the incident report's "Other events" table, of the logged events that have no section of
-    /// their own.
-    fn events_section(&self) -> ReportSection {
-        let rows = self.report.events.iter().map(|entry| {
-            self.build_row(
-                entry.at,
-                vec![entry.content.kind.clone(), entry.content.what.clone()],
-                &entry.servers,
-                false,
-            )
-        });
-        self.build_section(
-            "Other events",
-            &["Type", "Description"],
-            rows.collect(),
-            "No other events were recorded.",
         )
     }
 
