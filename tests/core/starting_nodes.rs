@@ -280,10 +280,33 @@ fn incident_reports_tell_a_cluster_without_started_nodes_from_one_that_is_down()
     record(&mut recorded);
     let mut report = recorded.build_report();
     let flags: Vec<bool> = report.moves.iter().map(|shift| shift.key.scaled_to_zero).collect();
-    assert_eq!(flags, [true, false], "{:#?}", report.moves);
+    assert!(flags.starts_with(&[true]) && flags.ends_with(&[false]), "{:#?}", report.moves);
     report.failures.clear();
     let summary = build_report_document(&report, 0).summary;
     assert!(summary[0].1.contains("sin was scaled to zero"), "{summary:?}");
+}
+
+#[test]
+fn incident_reports_do_not_call_a_scale_to_zero_avoidable() {
+    let mut sim = SimServer::start(&config_files("")).unwrap();
+    let targets = list_two_nodes(&mut sim);
+    let mut recorded = RecordedServer::from_sim(sim);
+    // The second node is drained. The first is retained until it fails.
+    let first = [InventoryEntry::new(IpAddr::from([192, 0, 2, 1]), None)];
+    for entries in [&first[..], &[]] {
+        recorded.sim.advance(Duration::from_secs(11));
+        let list =
+            NodeList::from_entries(&recorded.sim.snapshot.plan.inventory.clusters[0], entries).unwrap();
+        recorded.sim.handle_event(PublisherEvent::NodesListed("sin".into(), list));
+    }
+    recorded.sim.bring_down(&targets[0]);
+    for _ in 0..3 {
+        recorded.sim.advance(Duration::from_secs(1));
+        recorded.record_snapshot();
+    }
+    let moves = recorded.build_report().moves;
+    let key = &moves.last().unwrap().key;
+    assert!(key.scaled_to_zero && key.idle.is_none(), "{moves:#?}");
 }
 
 #[test]

@@ -24,7 +24,7 @@ use crate::steering::client_classes::RankedList;
 use crate::steering::compile::PolicyMap;
 use crate::steering::service::AllDownAction;
 use crate::steering::slots::SLOTS;
-use crate::topology::cluster::{ClusterId, IpFamily};
+use crate::topology::cluster::{Cluster, ClusterId, IpFamily};
 
 /// Maximum number of client groups for dynamic names. The smallest are dropped beyond this, so an outage
 /// cannot flood the history.
@@ -167,6 +167,8 @@ pub struct DisplacedClients {
     pub from: ClusterId,
     /// Why `from` does not get the clients.
     pub reason: DisplacementReason,
+    /// Whether `from` is down or drained because its inventory lists no node that has started.
+    pub is_scaled_to_zero: bool,
     /// The cluster that the clients get, or `None` if they get no address.
     pub to: Option<ClusterId>,
     /// What the clients get: `answered`, `dead nodes`, `nodata` (only the other address family works) or
@@ -186,8 +188,9 @@ pub struct DisplacedClients {
 /// Finds all clients that do not get healthy nodes of their most preferred cluster, and reports where they go
 /// instead and why.
 pub fn find_displacements(snapshot: &Snapshot, client_groups: &[ClientGroup]) -> Vec<DisplacedClients> {
+    let clusters = snapshot.plan.inventory.clusters.iter().zip(&snapshot.pools);
     let clusters: Vec<ClusterNodeFlags> =
-        snapshot.pools.iter().map(|pools| ClusterNodeFlags::from_pools(pools)).collect();
+        clusters.map(|(cluster, pools)| ClusterNodeFlags::from_pools(cluster, pools)).collect();
     let mut displacements = BTreeMap::new();
     for (client_group, service) in
         client_groups.iter().map(|client_group| client_group.view(snapshot)).enumerate()
@@ -215,6 +218,11 @@ pub fn find_displacements(snapshot: &Snapshot, client_groups: &[ClientGroup]) ->
                                 client_group,
                                 from,
                                 reason,
+                                is_scaled_to_zero: clusters[usize::from(from.0)].is_scaled_to_zero
+                                    && matches!(
+                                        reason,
+                                        DisplacementReason::Down | DisplacementReason::Override
+                                    ),
                                 to,
                                 outcome,
                                 idle_cluster,
@@ -251,6 +259,8 @@ fn list_address_share(policy_map: &PolicyMap, list_index: u32) -> f64 {
 /// Node state that a cluster's pools do not expose.
 struct ClusterNodeFlags {
     is_overridden: bool,
+    /// Whether the nodes come from an inventory, and all of them have left its list or are still booting.
+    is_scaled_to_zero: bool,
     /// For each family, the members that a drill is failing.
     drilled: [u128; 2],
     /// For each family, the members that pass any check.
@@ -261,12 +271,16 @@ impl ClusterNodeFlags {
     /// Summarizes a cluster's health state (`pools`), to explain why clients are sent elsewhere: whether an
     /// operator has overridden any node, which addresses are up, and which are marked as failed by a failover
     /// drill.
-    fn from_pools(pools: &ClusterPools) -> ClusterNodeFlags {
+    fn from_pools(cluster: &Cluster, pools: &ClusterPools) -> ClusterNodeFlags {
+        let is_absent = |state: &TargetState| {
+            state.is_starting || cluster.nodes[usize::from(state.target.node)].origin.is_departing()
+        };
         let is_drilled = |state: &TargetState| {
             state.local_verdict.current_cause().is_some_and(|cause| cause.layer == DRILL_LAYER)
         };
         ClusterNodeFlags {
             is_overridden: pools.overrides.iter().any(Option::is_some),
+            is_scaled_to_zero: cluster.discovery.is_some() && pools.targets.iter().all(is_absent),
             drilled: IpFamily::ALL.map(|family| pools.member_mask_where(family, is_drilled)),
             up: IpFamily::ALL.map(|family| pools.member_mask_where(family, TargetState::is_up)),
         }
@@ -431,7 +445,8 @@ impl<'s> ListClients<'s> {
             .map(|id| (*id, self.displacement_reason(*id, slot, assignment)))
             .find(|(id, reason)| match reason {
                 DisplacementReason::Override => {
-                    self.uses_any_member(*id, self.clusters[usize::from(id.0)].up)
+                    let nodes = &self.clusters[usize::from(id.0)];
+                    !nodes.is_scaled_to_zero && self.uses_any_member(*id, nodes.up)
                 }
                 DisplacementReason::HeldBack
                 | DisplacementReason::SlowStart

@@ -165,8 +165,8 @@ pub struct TrafficShiftKey {
     pub from: String,
     /// Why `from` does not get the clients.
     pub why: DisplacementReason,
-    /// Whether `from` is down only because its inventory lists no node that has started. This is a separate
-    /// field because earlier releases cannot read a new value of `why`.
+    /// Whether `from` is down or drained because its inventory lists no node that has started. This is a
+    /// separate field because earlier releases cannot read a new value of `why`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub scaled_to_zero: bool,
     /// The cluster that the clients get, or `None` if they get no address.

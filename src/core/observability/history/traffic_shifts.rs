@@ -272,21 +272,10 @@ fn traffic_shift_key(
         rtype: audience.view(snapshot).rtype_name().into(),
         from: name(displaced.from),
         why: displaced.reason,
-        scaled_to_zero: displaced.reason == DisplacementReason::Down
-            && is_scaled_to_zero(snapshot, displaced.from),
+        scaled_to_zero: displaced.is_scaled_to_zero,
         to: displaced.to.map(name),
         gets: displaced.outcome.into(),
         idle,
         unused,
     }
-}
-
-/// Returns whether cluster `id` gets its nodes from an inventory, and all that it has in `snapshot` have left
-/// the list or are still booting.
-fn is_scaled_to_zero(snapshot: &Snapshot, id: ClusterId) -> bool {
-    let cluster = snapshot.plan.inventory.cluster(id);
-    let is_absent = |state: &TargetState| {
-        state.is_starting || cluster.nodes[usize::from(state.target.node)].origin.is_departing()
-    };
-    cluster.discovery.is_some() && snapshot.pools[usize::from(id.0)].targets.iter().all(is_absent)
 }

@@ -25,8 +25,8 @@ impl ReportSectionBuilder<'_> {
     }
 }
 
-/// Divides `events`, which are in time order, into table rows. Only changes to the nodes in the same cluster's
-/// inventory share a row.
+/// Divides `events`, which are in time order, into table rows. Only changes to the nodes in the same
+/// cluster's inventory share a row.
 fn group_events(events: &[MergedEntry<ReportEvent>]) -> Vec<EventGroup<'_>> {
     let (mut groups, mut latest): (Vec<EventGroup<'_>>, HashMap<&str, usize>) = Default::default();
     for entry in events {
