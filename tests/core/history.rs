@@ -433,6 +433,32 @@ fn text_from_nodes_and_operators_is_escaped() {
     assert!(page.contains("&lt;script&gt;x") && !page.contains("<script"), "{page}");
 }
 
+#[test]
+fn html_report_shows_text_between_backticks_as_code() {
+    let log = server_log("ns1", &[(1, json!({ "kind": "event", "of": "drill", "what": "503 for `/`" }))]);
+    let report = IncidentReport::from_logs(&[log], &[], period(0, 1));
+    let page = render_report_html(&build_report_document(&report, 0));
+    assert!(page.contains("503 for <code>/</code>"), "{page}");
+}
+
+#[test]
+fn row_of_brief_moves_has_only_the_main_reasons() {
+    let mut entries = Vec::new();
+    for (from, until) in [("sin", 10), ("fra", 2), ("lhr", 2)] {
+        for (at, share) in [(1, 0.1), (until, 0.0)] {
+            let mut state = move_json((from, from), 1, at, share);
+            state["gets"] = json!("dead nodes");
+            state["unused"] = json!({ "cluster": "gru", "why": "waiting" });
+            entries.push((at, state));
+        }
+    }
+    entries.sort_by_key(|(at, _)| *at);
+    let report = IncidentReport::from_logs(&[server_log("ns1", &entries)], &[], period(0, 10));
+    let markdown = build_report_document(&report, 0).to_markdown();
+    assert!(markdown.contains("| brief moves: fra was down, lhr was down |"), "{markdown}");
+    assert!(markdown.contains("| sin was down; gru was operational"), "{markdown}");
+}
+
 /// Returns the state of a move of clients from `from` to `to`, as every release writes it. The times are
 /// offsets in seconds from [`START_MS`].
 fn move_json((from, to): (&str, &str), since_secs: u64, at_secs: u64, share: f64) -> Value {

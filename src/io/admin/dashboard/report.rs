@@ -5,6 +5,7 @@ use std::fmt::Write as _;
 
 use maud::{DOCTYPE, Markup, PreEscaped, html};
 
+use super::format::render_message;
 use super::render_attribution;
 use steerdns_core::observability::history::document::{
     ReportChart, ReportChartLane, ReportChartStep, ReportDocument, ReportLaneKind, ReportSection,
@@ -40,7 +41,7 @@ pub fn render_report_html(document: &ReportDocument) -> String {
                 main {
                     h1 { (document.title) }
                     @for finding in &document.findings { p.finding { (finding) } }
-                    dl { @for (label, text) in &document.summary { dt { (label) } dd { (text) } } }
+                    dl { @for (label, text) in &document.summary { dt { (label) } dd { (render_message(text)) } } }
                     @if let Some(chart) = &document.chart { (render_chart(chart)) }
                     @for (index, section) in document.sections.iter().enumerate() {
                         (render_section(section, index))
@@ -176,7 +177,7 @@ fn render_section(section: &ReportSection, index: usize) -> Markup {
                             @for row in &section.rows {
                                 tr.severe[row.is_severe] {
                                     @for (cell, column) in row.cells.iter().zip(&section.columns) {
-                                        td class=[class(cell)] data-label=(column) { (cell) }
+                                        td class=[class(cell)] data-label=(column) { (render_message(cell)) }
                                     }
                                 }
                             }

@@ -147,7 +147,12 @@ impl ReportSectionBuilder<'_> {
         let types = format_name_list(keys().map(|key| key.rtype.clone()).collect());
         let others = if keys().any(|key| key.other_services > 0) { " and other services" } else { "" };
         let reasons: BTreeSet<String> = keys().map(format_reason).collect();
-        let prefix = if reasons.len() > 1 { "brief moves: " } else { "" };
+        // With their second clauses, several reasons would fill half a printed page.
+        let first_clause = |reason: &String| reason.split("; ").next().unwrap_or_default().to_owned();
+        let (prefix, reasons) = match reasons.len() > 1 {
+            true => ("brief moves: ", reasons.iter().map(first_clause).collect()),
+            false => ("", reasons),
+        };
         let suffix = if group.iter().all(|shift| shift.ended) { "" } else { " or longer" };
         let cells = vec![
             format!("{}{suffix}", format_secs(impact.duration_s)),
