@@ -1,6 +1,7 @@
 //! Turns an [`IncidentReport`] into the summary, chart and tables of a postmortem document.
 
 mod chart;
+mod events;
 mod shifts;
 mod summary;
 
@@ -8,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::document::{ReportDocument, ReportRow, ReportSection};
-use super::entry::{DeliveryOutcome, format_actor};
+use super::entry::{DeliveryOutcome, TrafficShiftKey, format_actor};
 use super::period::WallTime;
 use super::report::{IncidentReport, NodeFailure};
 use crate::authority::impact::displaced::DisplacementReason;
@@ -213,25 +214,6 @@ impl ReportSectionBuilder<'_> {
         )
     }
 
-    /// Builds the incident report's "Other events" table, of the logged events that have no section of
-    /// their own.
-    fn events_section(&self) -> ReportSection {
-        let rows = self.report.events.iter().map(|entry| {
-            self.build_row(
-                entry.at,
-                vec![entry.content.kind.clone(), entry.content.what.clone()],
-                &entry.servers,
-                false,
-            )
-        });
-        self.build_section(
-            "Other events",
-            &["Type", "Description"],
-            rows.collect(),
-            "No other events were recorded.",
-        )
-    }
-
     /// Builds the incident report's table of periods for which a server's history log is missing or
     /// incomplete.
     fn gaps_section(&self) -> ReportSection {
@@ -320,6 +302,13 @@ impl ReportSectionBuilder<'_> {
             _ => full,
         }
     }
+}
+
+/// Says why the clients of a traffic shift did not get their preferred cluster, such as "sin was down".
+fn describe_shift_cause(key: &TrafficShiftKey) -> String {
+    let reason =
+        if key.scaled_to_zero { "was scaled to zero or starting up" } else { describe_skip_reason(key.why) };
+    format!("{} {reason}", key.from)
 }
 
 /// Returns why clients were routed past their preferred cluster, as a phrase to follow the cluster's name in

@@ -272,6 +272,7 @@ fn traffic_shift_key(
         rtype: audience.view(snapshot).rtype_name().into(),
         from: name(displaced.from),
         why: displaced.reason,
+        scaled_to_zero: displaced.is_scaled_to_zero,
         to: displaced.to.map(name),
         gets: displaced.outcome.into(),
         idle,

@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
-    ReportSectionBuilder, describe_skip_reason, format_duration_ms, format_name_list, format_secs,
-    format_share,
+    ReportSectionBuilder, describe_shift_cause, describe_skip_reason, format_duration_ms, format_name_list,
+    format_secs, format_share,
 };
 use crate::authority::impact::displaced::DisplacementReason;
 use crate::authority::impact::text::format_percent;
@@ -75,7 +75,7 @@ impl ReportSectionBuilder<'_> {
         let shifts: Vec<&TrafficShift> = self.report.moves.iter().collect();
         let rows = self.traffic_shift_rows(&shifts, |key| {
             let unused = key.unused.as_ref().map(|unused| format!("; {}", describe_idle_cluster(unused)));
-            format!("{} {}{}", key.from, describe_skip_reason(key.why), unused.unwrap_or_default())
+            format!("{}{}", describe_shift_cause(key), unused.unwrap_or_default())
         });
         let mut section =
             self.build_section("Rerouted traffic", &SHIFT_COLUMNS, rows, "No clients were rerouted.");
@@ -147,7 +147,12 @@ impl ReportSectionBuilder<'_> {
         let types = format_name_list(keys().map(|key| key.rtype.clone()).collect());
         let others = if keys().any(|key| key.other_services > 0) { " and other services" } else { "" };
         let reasons: BTreeSet<String> = keys().map(format_reason).collect();
-        let prefix = if reasons.len() > 1 { "brief moves: " } else { "" };
+        // With their second clauses, several reasons would fill half a printed page.
+        let first_clause = |reason: &String| reason.split("; ").next().unwrap_or_default().to_owned();
+        let (prefix, reasons) = match reasons.len() > 1 {
+            true => ("brief moves: ", reasons.iter().map(first_clause).collect()),
+            false => ("", reasons),
+        };
         let suffix = if group.iter().all(|shift| shift.ended) { "" } else { " or longer" };
         let cells = vec![
             format!("{}{suffix}", format_secs(impact.duration_s)),
