@@ -134,9 +134,10 @@ impl Server {
     }
 
     /// Stops everything but answering queries, and blocks until nothing in this process writes the state
-    /// directory anymore. Returns the part that still answers, from the last snapshot, and the lock that
-    /// keeps `steerdns restore` out of the directory. This waits for every blocking task of the runtime, so
-    /// reads that can hang must run elsewhere (`detach_blocking` in `steerdns_io`).
+    /// directory anymore, except for the audit log, which processes can share. Returns the part that still
+    /// answers, from the last snapshot, and the lock that keeps `steerdns restore` out of the directory. This
+    /// waits for every blocking task of the runtime, so reads that can hang must run elsewhere
+    /// (`detach_blocking` in `steerdns_io`).
     pub(crate) fn release_state_dir(self) -> (QueryService, StateDirLock) {
         self.state_writers.iter().for_each(|writer| writer.permit.revoke());
         self.stop_tasks(WITHOUT_TIMEOUT, WITHOUT_TIMEOUT)

@@ -144,6 +144,12 @@ impl StateWriter {
         self.queue.changed.notify_one();
     }
 
+    /// Returns whether the thread that writes state files has exited, so that no write will be attempted or
+    /// retried anymore.
+    pub(crate) fn has_exited(&self) -> bool {
+        self.queue.lock().has_exited
+    }
+
     /// Makes one last attempt to write all pending files, and stops the thread.
     pub(crate) fn shutdown(&self) {
         self.queue.lock().is_shutting_down = true;

@@ -1,7 +1,7 @@
 //! The audit log: records who changed what, from where, and with what result.
 
 use std::collections::VecDeque;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
 use serde_json::Value;
@@ -26,7 +26,15 @@ pub(crate) struct AuditLog {
     state_writer: Arc<StateWriter>,
     history_writer: Arc<HistoryWriter>,
     /// Entries that have not been written yet.
-    pending: Arc<Mutex<VecDeque<Value>>>,
+    pending: Arc<PendingAuditEntries>,
+}
+
+/// The queue of audit log entries that are not on disk yet.
+#[derive(Debug, Default)]
+struct PendingAuditEntries {
+    entries: Mutex<VecDeque<Value>>,
+    /// Held while writing, so that two threads do not write the same entry.
+    write_lock: Mutex<()>,
 }
 
 impl AuditLog {
@@ -41,7 +49,7 @@ impl AuditLog {
     }
 
     /// Appends an entry and blocks until the first write attempt completes. A failed write is logged and
-    /// retried.
+    /// retried, unless the server is stopping.
     pub(crate) fn record_blocking(
         &self,
         action: &str,
@@ -52,23 +60,23 @@ impl AuditLog {
         let entry = actor.audit_entry(unix_now(), action, request, result);
         self.history_writer.record_audit_entry(&entry);
         {
-            let mut pending = lock_ignore_poison(&self.pending);
+            let mut pending = lock_ignore_poison(&self.pending.entries);
             pending.push_back(entry.clone());
             let excess = pending.len().saturating_sub(MAX_PENDING_ENTRIES);
             pending.drain(..excess);
         }
         let (state_dir, pending) = (self.state_dir.clone(), Arc::clone(&self.pending));
-        let write = move || {
-            loop {
-                // Do not hold the lock during disk I/O.
-                let next = lock_ignore_poison(&pending).front().cloned();
-                let Some(next) = next else { return Ok(()) };
-                state::append_audit_entry(&state_dir, &next).map_err(|error| error.to_string())?;
-                lock_ignore_poison(&pending).pop_front();
-            }
-        };
-        if self.state_writer.write_blocking(AUDIT_FILE, write).is_err() {
+        if self.state_writer.write_blocking(AUDIT_FILE, move || pending.append_to_log(&state_dir)).is_ok() {
+            return;
+        }
+        if !self.state_writer.has_exited() {
             tracing::error!(target: "steerdns::server::clerk", "failed to write an audit log entry (will retry): {entry}");
+            return;
+        }
+        // During a handover, the old process still rejects dynamic updates. It can write this one file next to
+        // the new process, because each append locks it.
+        if let Err(error) = self.pending.append_to_log(&self.state_dir) {
+            tracing::error!(target: "steerdns::server::clerk", "failed to write an audit log entry ({error}): {entry}");
         }
     }
 
@@ -145,5 +153,48 @@ impl AuditLog {
         let result = result.map(|report| report.message).map_err(|failure| failure.error.message);
         self.record_blocking("reload", &AuditActor::system(cause), &Value::Null, &result);
         Some(())
+    }
+}
+
+impl PendingAuditEntries {
+    /// Appends the queued entries to the audit log in `state_dir`, oldest first. After an error, the unwritten
+    /// entries stay queued.
+    fn append_to_log(&self, state_dir: &Path) -> Result<(), String> {
+        let _write_guard = lock_ignore_poison(&self.write_lock);
+        loop {
+            // Do not hold the queue's lock during disk I/O.
+            let next = lock_ignore_poison(&self.entries).front().cloned();
+            let Some(next) = next else { return Ok(()) };
+            state::append_audit_entry(state_dir, &next).map_err(|error| error.to_string())?;
+            lock_ignore_poison(&self.entries).pop_front();
+        }
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::disallowed_methods)] // Reads the clock.
+mod tests {
+    use std::time::Instant;
+
+    use super::*;
+    use crate::process::threads::spawn_named;
+    use crate::stats::ServerStats;
+
+    #[test]
+    fn entries_are_written_once_after_the_state_directory_is_released() {
+        let directory = tempfile::tempdir().unwrap();
+        let stats = Arc::new(ServerStats::new(Instant::now()));
+        let writer = Arc::new(StateWriter::start(&stats, |body| Some(spawn_named("test", body))));
+        let audit_log = AuditLog::new(directory.path().to_owned(), Arc::clone(&writer), Arc::default());
+        let (actor, rejection) = (AuditActor::system("test"), Err("rejected".to_owned()));
+        let record = || audit_log.record_blocking("update", &actor, &Value::Null, &rejection);
+        record();
+        writer.shutdown();
+        std::thread::scope(|scope| {
+            for _ in 0..4 {
+                scope.spawn(record);
+            }
+        });
+        assert_eq!(state::read_audit_entries(directory.path(), 100).unwrap().len(), 5);
     }
 }
