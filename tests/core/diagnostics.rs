@@ -490,6 +490,7 @@ fn diagnostics_never_repeat_the_password_of_a_url_in_any_key() {
         "https://ana:MARK MARK@example.com/x",
         "https://MARK@example.com/x",
         "ana:MARK@example.com:587",
+        "ana:MARK MARK@example.com:587",
         long.as_str(),
     ];
     for ((path, lines), value) in keys.iter().flat_map(|key| values.map(|value| (key, value))) {

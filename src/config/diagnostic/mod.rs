@@ -7,6 +7,7 @@ pub mod render;
 use std::ops::Range;
 use std::sync::Arc;
 
+use crate::text::wording::redact_quoted_credentials;
 use steerdns_core::base::redact::redact_url_credentials;
 
 /// The path and contents of a file that has been read.
@@ -139,7 +140,7 @@ impl Diagnostic {
         let mut copy = self.clone();
         let label = copy.related.as_mut().map(|(_, label)| label);
         for text in copy.details.iter_mut().chain([&mut copy.message]).chain(&mut copy.hint).chain(label) {
-            *text = redact_url_credentials(text).into_owned();
+            *text = redact_url_credentials(&redact_quoted_credentials(text)).into_owned();
         }
         copy
     }

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::ops::Range;
 
 use super::confusables::ConfusableChar;
-use steerdns_core::base::redact::{find_userinfo, redact_url_credentials};
+use steerdns_core::base::redact::find_userinfo;
 
 /// The maximum length of an input or candidate for spelling suggestions, in characters.
 const SUGGESTION_CHARS_MAX: usize = 64;
@@ -58,7 +58,7 @@ pub(crate) fn format_and_more(more: usize) -> String {
 /// The credentials of a URL are redacted first, because a truncated URL no longer shows where they end.
 pub fn format_value(text: &str) -> String {
     let mut out = String::new();
-    for (index, character) in redact_url_credentials(text).chars().enumerate() {
+    for (index, character) in redact_value_credentials(text).chars().enumerate() {
         if index == DISPLAY_CHARS_MAX {
             out.push('…');
             break;
@@ -79,13 +79,29 @@ pub fn format_value(text: &str) -> String {
 /// with an ellipsis each, because they may contain secrets.
 pub(crate) fn redact_url_secrets(value: &str) -> Cow<'_, str> {
     // Redact the credentials first, because a password may contain `?`.
-    let text: Cow<'_, str> = match find_value_credentials(value) {
-        Some(range) => format!("{}…{}", &value[..range.start], &value[range.end..]).into(),
-        None => value.into(),
-    };
+    let text = redact_value_credentials(value);
     match text.find('?') {
         Some(offset) => format!("{}?…", &text[..offset]).into(),
         None => text,
+    }
+}
+
+/// Replaces the credentials in each value that `message` quotes in backticks with an ellipsis. The backticks
+/// show where a value ends, so this also finds a password that contains spaces.
+pub(crate) fn redact_quoted_credentials(message: &str) -> String {
+    let parts = message.split('`').enumerate();
+    let parts: Vec<Cow<'_, str>> = parts
+        .map(|(index, part)| if index % 2 == 1 { redact_value_credentials(part) } else { part.into() })
+        .collect();
+    parts.join("`")
+}
+
+/// Replaces the user name and password of a URL, or the password in `user:password@host`, with an ellipsis.
+/// `value` is one complete configuration value.
+fn redact_value_credentials(value: &str) -> Cow<'_, str> {
+    match find_value_credentials(value) {
+        Some(range) => format!("{}…{}", &value[..range.start], &value[range.end..]).into(),
+        None => value.into(),
     }
 }
 
@@ -97,7 +113,11 @@ pub(crate) fn find_value_credentials(value: &str) -> Option<Range<usize>> {
     }
     let (user, password) = value[..value.rfind('@')?].split_once(':')?;
     let start = user.len() + 1;
-    let is_password = !user.ends_with("mailto") && !password.contains(char::is_whitespace);
+    // Sentences and records have spaces before or directly after the colon. A directory may precede the user.
+    let name = user.rsplit_once('/').map_or(user, |(_, name)| name);
+    let is_prose = password.contains(char::is_whitespace)
+        && (name.contains(char::is_whitespace) || password.starts_with(char::is_whitespace));
+    let is_password = !user.ends_with("mailto") && !is_prose;
     is_password.then_some(start..start + password.len())
 }
 
@@ -141,6 +161,20 @@ mod tests {
     fn formatted_value_is_one_short_line() {
         assert_eq!(format_value("a\nb`c\u{1b}"), "a\\nb'c\\u{1b}");
         assert_eq!(format_value(&"é".repeat(100)).chars().count(), 61);
+    }
+
+    #[test]
+    fn passwords_in_quoted_values_are_redacted_but_prose_is_not() {
+        for (value, expected) in [
+            ("ana:pass word@host", "ana:…@host"),
+            ("https://ana:pass word@host/a.mmdb", "https://…@host/a.mmdb"),
+            ("/my files/https:/ana:pass word@host/a.mmdb", "/my files/https:…@host/a.mmdb"),
+            ("contact: ops@example.com", "contact: ops@example.com"),
+            ("www AAAA 2001:db8::1 ; ops@example.com", "www AAAA 2001:db8::1 ; ops@example.com"),
+        ] {
+            let message = format!("cannot read `{value}`:ask ops@example.com");
+            assert_eq!(redact_quoted_credentials(&message), message.replace(value, expected));
+        }
     }
 
     #[test]

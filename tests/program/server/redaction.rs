@@ -24,3 +24,16 @@ fn password_in_a_mail_url_is_not_printed_or_logged() {
     let logged = server.wait_for_log(0, "reload failed");
     assert!(logged.contains("`server`") && !logged.contains(PASSWORD), "{logged}");
 }
+
+#[test]
+fn password_in_a_url_given_as_a_path_is_not_printed() {
+    let fixture = ServerFixture::new();
+    for scheme in ["https://", ""] {
+        let url = format!("{scheme}ana:{PASSWORD} {PASSWORD}@127.0.0.1/city.mmdb");
+        let receiver = "[alert.to.hook]\nkind = \"webhook\"\nurl = \"http://127.0.0.1:9\"\n";
+        fixture.write_file("steerdns.toml", &format!("{SERVER_TOML}{receiver}token_file = \"{url}\"\n"));
+        let output = run_steerdns(&["check"], &fixture.config_path());
+        let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        assert!(text.contains("…@127.0.0.1/") && !text.contains(PASSWORD), "{text}");
+    }
+}
