@@ -65,9 +65,12 @@ async fn open_tunnel(
         let response = sender.send_request(request).await.map_err(|error| convert_hyper_error(&error))?;
         let status = response.status();
         if !status.is_success() {
-            let hint = match status == StatusCode::PROXY_AUTHENTICATION_REQUIRED {
-                true => "; check `proxy_user` and `proxy_password_file`",
-                false => "",
+            let hint = match status {
+                // Tinyproxy responds to a wrong password with status 401.
+                StatusCode::PROXY_AUTHENTICATION_REQUIRED | StatusCode::UNAUTHORIZED => {
+                    "; check `proxy_user` and `proxy_password_file`"
+                }
+                _ => "",
             };
             let reason = format!("`CONNECT {target}` failed with status {}{hint}", status.as_u16());
             return Err(DeliveryError::Transient(reason));

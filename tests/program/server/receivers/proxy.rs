@@ -80,6 +80,14 @@ fn a_rejection_by_the_proxy_is_reported_without_its_credentials() {
 }
 
 #[test]
+fn status_401_from_the_proxy_points_to_its_credentials() {
+    let proxy = MockWebhook::with_handler(|_| (401, "denied".into()));
+    let fixture = fixture_with_receivers(&webhook("tls", "https://hooks.invalid/a", &proxy_key(&proxy)));
+    let (lines, _) = run_alert_test(&fixture);
+    assert!(lines[0].ends_with("status 401; check `proxy_user` and `proxy_password_file`"), "{lines:#?}");
+}
+
+#[test]
 fn invalid_proxy_settings_are_rejected_without_echoing_a_password() {
     let proxy = "proxy = \"http://proxy.invalid:3128\"\n";
     for (settings, expected) in [
