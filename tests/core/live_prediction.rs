@@ -80,23 +80,25 @@ ipv6 = "off"
 all_down = "servfail"
 "#;
 
-/// Compiles [`SERVICES`] and `clusters`, with 11.0.0.0/12 in Singapore and 11.16.0.0/12 in Germany.
+/// Compiles [`SERVICES`] and `clusters`, with 11.0.0.0/12 and 2a00::/16 in Singapore, and 11.16.0.0/12 in Germany.
 fn load_plan(clusters: &str) -> Arc<Plan> {
     let mut files = MemoryFiles::default();
     let geoip = "[geoip]\ndatabases = [\"countries.mmdb\"]\ngeofeeds = [\"own.csv\"]\n";
     files.insert("steerdns.toml", &format!("listen = [\"127.0.0.1:5300\"]\n{geoip}"));
-    files.insert("own.csv", "11.0.0.0/12,SG,,,\n11.16.0.0/12,DE,,,\n");
+    files.insert("own.csv", "11.0.0.0/12,SG,,,\n11.16.0.0/12,DE,,,\n2a00::/16,SG,,,\n");
     files.insert("zones/clusters.toml", clusters);
     files.insert("zones/x.test.zone", "$TTL 300\n@ SOA ns1 host 1 2 3 4 5\n@ NS ns1\nns1 A 203.0.113.53\n");
     files.insert("zones/x.test.toml", SERVICES);
     Arc::new(files.load().unwrap().plan)
 }
 
-/// Returns a location table that covers only 11.0.0.0/11, where the clients are.
+/// Returns a location table that covers only 11.0.0.0/11 and 2a00::/16, where the clients are.
 fn client_locations() -> LocationTable {
     let v4 = [(0, 0), (11 << 24, 1), (11 << 24 | 32 << 16, 0)]
         .map(|(start, location_id)| LocationRange { start, location_id });
-    let v6 = vec![LocationRange { start: 0, location_id: 0 }];
+    let v6 = [(0, 0), (0x2a00 << 48, 1), (0x2a01 << 48, 0)]
+        .map(|(start, location_id)| LocationRange { start, location_id })
+        .to_vec();
     LocationTable { locations: vec![Default::default(); 2], v4: v4.to_vec().into(), v6: v6.into() }
 }
 

@@ -446,7 +446,7 @@ fn link_to_a_renamed_service_offers_the_existing_services() {
     let server = fixture.start_warm_server();
     let page = server.admin_get("/?map=old.live.example.com.+A");
     let map = text_between(&page, "<section id=\"map\"", "</section>");
-    assert!(map.contains("no service `old.live.example.com.`"), "{map}");
+    assert!(map.contains("no service <code>old.live.example.com.</code>"), "{map}");
     assert!(
         map.contains("<option value=\"play.live.example.com. A\">play.live.example.com A</option>"),
         "{map}"

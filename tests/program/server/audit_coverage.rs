@@ -122,6 +122,8 @@ fn every_command_is_listed_as_audited_or_not() {
 #[test]
 fn commands_that_work_without_a_server_are_audited_with_who_and_why() {
     let fixture = ServerFixture::new();
+    // A backup of a server that has never run has no state, so restoring it creates no audit log.
+    assert!(fixture.start_warm_server().stop().success());
     fixture.write_file("zones/live.example.com.toml", &zone_toml("sign = true"));
     let backup = fixture.path("backup.tar").display().to_string();
     assert!(run_steerdns(&["backup", &backup], &fixture.config_path()).status.success());
