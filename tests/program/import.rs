@@ -1,5 +1,6 @@
 //! Tests `steerdns import`: the generated configuration must give the same answers as the source.
 
+mod accounting;
 mod bind;
 mod cdn;
 mod dnscontrol;
@@ -145,7 +146,7 @@ fn import_and_serve(source: ImportFormat, files: &[&str]) -> (SimServer, String)
 /// Starts a simulated server on the imported configuration, with all nodes up. Also returns the import
 /// diagnostics, one per line. Panics if the import or the load failed.
 fn serve_imported(imported: Result<ImportOutput, Vec<Diagnostic>>) -> (SimServer, String) {
-    let ImportOutput { files, diagnostics } =
+    let ImportOutput { files, diagnostics, .. } =
         imported.unwrap_or_else(|errors| panic!("{}", render_diagnostics(&errors, DiagnosticFormat::Short)));
     let mut texts = MemoryFiles::default();
     files.iter().for_each(|(path, text)| texts.insert(path.to_str().unwrap(), text));

@@ -122,7 +122,7 @@ impl ImportArgs {
         let disk = FileSystem { read_file: &read_file, list_dir: &list_entries };
         let (root, view, zones) = (self.root.clone(), self.view.clone(), self.zones.clone());
         let options = ImportOptions { current_dir, default_check_port: self.port, root, view, zones };
-        let ImportOutput { files, diagnostics: remarks } =
+        let ImportOutput { files, diagnostics: remarks, summary } =
             match import_config(self.source.into(), &self.files, disk, &options) {
                 Ok(imported) => imported,
                 Err(diagnostics) => {
@@ -149,6 +149,7 @@ impl ImportArgs {
                 format_count(files.len(), "file"),
                 self.into.display()
             );
+            text += &summary.to_string();
         }
         match &loaded {
             Ok(_) if self.format == DiagnosticFormatArg::Full => {
@@ -158,7 +159,12 @@ impl ImportArgs {
                      `steerdns serve --config {config}` to serve it on port 5300\n"
                 ))
             }
-            Ok(_) => print_stdout(text),
+            Ok(_) => {
+                let status = print_stdout(text);
+                // Programs read these formats, and expect only diagnostics on standard output.
+                eprint!("{summary}");
+                status
+            }
             Err(diagnostics) => {
                 print_stdout(text + &self.format_diagnostics(diagnostics));
                 report_failure("the generated configuration has errors; fix them and run `steerdns check`")

@@ -1,12 +1,14 @@
 //! Diagnostics (errors, warnings and notes) about the configuration, each with a source location, a message
 //! and a hint.
 
+pub mod import_effect;
 mod redact;
 pub mod render;
 
 use std::ops::Range;
 use std::sync::Arc;
 
+use self::import_effect::ImportEffect;
 use steerdns_core::base::redact::redact_url_credentials;
 
 /// The path and contents of a file that has been read.
@@ -59,6 +61,8 @@ pub struct Diagnostic {
     /// The path of an unusable file that another program generates (a GeoIP database, geofeed or RTT table).
     /// A running server keeps using that file's previous contents.
     pub external_file: Option<Arc<str>>,
+    /// How the summary of `steerdns import` counts this diagnostic.
+    pub import_effect: ImportEffect,
 }
 
 /// Returns whether any of the diagnostics is an error.
@@ -97,6 +101,7 @@ impl Diagnostic {
             hint: None,
             related: None,
             external_file: None,
+            import_effect: ImportEffect::default(),
         }
     }
 

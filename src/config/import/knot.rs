@@ -140,8 +140,8 @@ pub(super) fn import_file(
 
 /// Merges repeated keys into one key with a list of values, as Knot does. This applies within one file;
 /// `import_file` merges sections across files.
-fn merge_repeated_keys(value: SourceValue) -> SourceValue {
-    let form = match value.content {
+fn merge_repeated_keys(mut value: SourceValue) -> SourceValue {
+    value.content = match value.content {
         SourceContent::List(elements) => {
             SourceContent::List(elements.into_iter().map(merge_repeated_keys).collect())
         }
@@ -160,7 +160,7 @@ fn merge_repeated_keys(value: SourceValue) -> SourceValue {
         }
         form => form,
     };
-    SourceValue { content: form, ..value }
+    value
 }
 
 /// Parses the knot.conf at `path`, then the files it includes, and appends them to `files`. `depth` counts

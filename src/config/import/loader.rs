@@ -7,6 +7,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use super::bind_raw;
+use super::ledger::ImportLedger;
 use super::relocated_paths::PathRelocator;
 use crate::diagnostic::{Diagnostic, SourceFile};
 use crate::read::{FileSystem, parent_directory};
@@ -27,6 +28,8 @@ pub(super) struct ImportFileLoader<'a> {
     relocator: RefCell<PathRelocator>,
     /// Cached directory listings. One directory can hold thousands of zones, and each is looked up.
     listings: RefCell<HashMap<PathBuf, DirListing>>,
+    /// The parsed files, whose unread parts are reported when the import ends.
+    pub(super) ledger: ImportLedger,
 }
 
 impl<'a> ImportFileLoader<'a> {
@@ -39,6 +42,7 @@ impl<'a> ImportFileLoader<'a> {
             read_count: Cell::new(0),
             relocator: PathRelocator::new(root).into(),
             listings: RefCell::default(),
+            ledger: ImportLedger::default(),
         }
     }
 
@@ -55,7 +59,7 @@ impl<'a> ImportFileLoader<'a> {
     /// Returns warnings about files that the importer read from a different path than the old nameserver's
     /// configuration gives, or that may belong to another machine.
     pub(super) fn diagnostics(&self) -> Vec<Diagnostic> {
-        self.relocator.borrow().diagnostics().collect()
+        self.relocator.borrow().diagnostics().map(Diagnostic::advisory).collect()
     }
 
     /// Returns the cached file names in `directory`, or `None` if it cannot be read. Uses the path as given,

@@ -15,8 +15,8 @@
 //! their addresses from the imported zones, `unsupported` drops what steerdns would not load, and
 //! `external_targets` turns names served elsewhere into clusters and traffic shares.
 //!
-//! Each setting that cannot be imported gets a diagnostic with its source location and a hint. See
-//! docs/migration.md.
+//! Each setting that cannot be imported gets a diagnostic with its source location and a hint. The `ledger`
+//! reports whatever no importer consumed, and `summary` counts the result. See docs/migration.md.
 //!
 //! `target_groups` reads another program's format too, but at run time: the node lists of inventories.
 #![allow(clippy::result_large_err)] // Parsing a file stops at the first error, so there is at most one.
@@ -33,6 +33,7 @@ mod gdnsd;
 mod guess_location;
 mod http_checks;
 mod knot;
+mod ledger;
 mod loader;
 mod lower;
 mod merge;
@@ -45,6 +46,7 @@ mod relocated_paths;
 mod route53;
 mod shared_policies;
 mod simplify;
+pub mod summary;
 pub mod target_groups;
 mod terraform;
 mod unsupported;
@@ -54,11 +56,12 @@ mod vscf;
 mod yaml;
 mod zonefile;
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::path::{Path, PathBuf};
 
 use self::loader::ImportFileLoader;
 use self::model::{CommentReason, ImportModel, ImportedZone};
+use self::summary::{ImportSummary, ServiceSource};
 use crate::diagnostic::{Diagnostic, Severity, SourceSpan, has_errors};
 use crate::read::FileSystem;
 use crate::text::wording::{format_list, format_value};
@@ -131,6 +134,8 @@ pub struct ImportOutput {
     pub files: Vec<(PathBuf, String)>,
     /// Warnings about settings that were skipped or changed.
     pub diagnostics: Vec<Diagnostic>,
+    /// What was imported exactly, approximated and left out.
+    pub summary: ImportSummary,
 }
 
 /// Converts `files`, and the files they reference, from `format` into steerdns configuration files.
@@ -181,6 +186,8 @@ pub fn import_config(
     if has_errors(&diagnostics) {
         return Err(diagnostics);
     }
+    let balance = loader.ledger.close();
+    diagnostics.extend(balance.warnings());
     for zone in &mut model.zones {
         remove_static_addresses(zone, &mut diagnostics);
         zonefile::remove_signing_records(zone, &mut diagnostics);
@@ -198,6 +205,8 @@ pub fn import_config(
              subdivisions of some countries but has no ASN data (see docs/geoip.md)";
         diagnostics.push(global_warning(message).with_hint(hint));
     }
+    let mut service_sources: Vec<ServiceSource> =
+        model.zones.iter().flat_map(|zone| &zone.services).map(ServiceSource::new).collect();
     let mut config =
         lower::lower_model(model, *port, &BuiltinTable::Countries.load_locations(), &mut diagnostics);
     shared_policies::merge_equivalent_policies(&mut config);
@@ -209,15 +218,19 @@ pub fn import_config(
         output_files
             .push((PathBuf::from("zones/clusters.toml"), emit::render_clusters_toml(&config, &banner)));
     }
+    let (mut written_zones, mut written_services) = (Vec::new(), HashSet::<&Name>::new());
     for (zone, services) in &config.zones {
         let text = match zonefile::render_zone_file(zone, &banner) {
             Ok(text) => text,
             Err(diagnostic) => {
                 let message = format!("zone `{}` is not imported: {}", zone.origin, diagnostic.message);
-                diagnostics.push(Diagnostic { severity: Severity::Warning, message, ..diagnostic });
+                diagnostics
+                    .push(Diagnostic { severity: Severity::Warning, message, ..diagnostic }.omitting(1));
                 continue;
             }
         };
+        written_zones.push(zone);
+        written_services.extend(services.iter().map(|service| &service.owner));
         let origin = zone.origin.to_string();
         // Only the root keeps its trailing dot. A file name cannot contain a slash (as in RFC 2317 zones).
         let origin = if origin == "." { origin } else { origin.trim_end_matches('.').replace('/', "\\047") };
@@ -227,11 +240,13 @@ pub fn import_config(
             output_files.push((format!("zones/{origin}.toml").into(), text));
         }
     }
-    if output_files.iter().all(|(path, _)| path.extension().is_none_or(|extension| extension != "zone")) {
+    if written_zones.is_empty() {
         diagnostics.push(Diagnostic::global_error(NO_ZONE_MESSAGE));
         return Err(diagnostics);
     }
-    Ok(ImportOutput { files: output_files, diagnostics })
+    service_sources.retain(|service| written_services.contains(service.owner()));
+    let summary = ImportSummary::new(&written_zones, &service_sources, &balance, &diagnostics);
+    Ok(ImportOutput { files: output_files, diagnostics, summary })
 }
 
 /// Creates a warning without a source location.

@@ -134,7 +134,7 @@ fn load_with_includes(
             let entry = |content| SourceEntry {
                 key: key.into(),
                 key_span: span.clone(),
-                value: SourceValue { span: span.clone(), content },
+                value: SourceValue::new(span.clone(), content),
             };
             if ["server", "zone", "pattern", "key", "remote-control", "tls-auth", "dnstap", "verify"]
                 .contains(&key)

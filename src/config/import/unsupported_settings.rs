@@ -34,9 +34,10 @@ impl UnsupportedSettings {
     /// Adds one warning for each setting that the import does not carry over, listing the zones that have it.
     pub(super) fn report(self, diagnostics: &mut Vec<Diagnostic>) {
         for (key, (span, hint, zones)) in self.0 {
+            let count = zones.len();
             let message =
                 format!("`{}` is not imported for {}", format_value(&key), format_truncated_list(zones));
-            diagnostics.push(Diagnostic::warning(span, message).with_hint(hint));
+            diagnostics.push(Diagnostic::warning(span, message).with_hint(hint).omitting(count));
         }
     }
 }

@@ -1,5 +1,11 @@
 //! A syntax-independent value tree for imported configurations: scalars, lists and tables, each with its
 //! span.
+//!
+//! Reading a scalar's text consumes it, and the [`ledger`](super::ledger) reports the scalars that were never
+//! consumed. Use the `peek` methods to look at a value without importing it, as in a search.
+
+use std::cell::Cell;
+use std::rc::Rc;
 
 use serde_json::Value as Json;
 
@@ -14,6 +20,8 @@ pub(super) const MAX_NESTING_DEPTH: usize = 64;
 pub(super) struct SourceValue {
     pub(super) span: SourceSpan,
     pub(super) content: SourceContent,
+    /// Whether the importer consumed this scalar. Clones share the flag.
+    is_read: Rc<Cell<bool>>,
 }
 
 /// The content of a value. Numbers and booleans are also scalars, because only the key determines their type.
@@ -35,12 +43,77 @@ pub(super) struct SourceEntry {
 }
 
 impl SourceValue {
-    /// Returns the text of a scalar, or `None` for a list, a table or null.
+    /// Creates a value that has not been consumed.
+    pub(super) fn new(span: SourceSpan, content: SourceContent) -> SourceValue {
+        SourceValue { span, content, is_read: Rc::default() }
+    }
+
+    /// Returns a copy that must be consumed separately from this value, unlike a clone.
+    pub(super) fn unread_copy(&self) -> SourceValue {
+        let copy_entry = |entry: &SourceEntry| SourceEntry {
+            key: entry.key.clone(),
+            key_span: entry.key_span.clone(),
+            value: entry.value.unread_copy(),
+        };
+        let content = match &self.content {
+            SourceContent::List(items) => {
+                SourceContent::List(items.iter().map(SourceValue::unread_copy).collect())
+            }
+            SourceContent::Table(entries) => SourceContent::Table(entries.iter().map(copy_entry).collect()),
+            other => other.clone(),
+        };
+        SourceValue::new(self.span.clone(), content)
+    }
+
+    /// Consumes a scalar and returns its text. Returns `None` for a list, a table or null.
     pub(super) fn as_str(&self) -> Option<&str> {
+        self.peek_text().inspect(|_| self.is_read.set(true))
+    }
+
+    /// Returns the text of a scalar without consuming it, or `None` for a list, a table or null.
+    pub(super) fn peek_text(&self) -> Option<&str> {
         match &self.content {
             SourceContent::Scalar(text) => Some(text),
             _ => None,
         }
+    }
+
+    /// Returns the text under `key` in this imported table without consuming it, or `None` if the key is
+    /// missing or its value is not a scalar.
+    pub(super) fn peek_str(&self, key: &str) -> Option<&str> {
+        self.get(key)?.peek_text()
+    }
+
+    /// Returns whether this value is a scalar that the importer has consumed.
+    pub(super) fn is_read(&self) -> bool {
+        self.is_read.get()
+    }
+
+    /// Returns whether `predicate` accepts any scalar in this value, at any depth.
+    pub(super) fn any_scalar(&self, predicate: &dyn Fn(&SourceValue) -> bool) -> bool {
+        match &self.content {
+            SourceContent::Null => false,
+            SourceContent::Scalar(_) => predicate(self),
+            SourceContent::List(items) => items.iter().any(|item| item.any_scalar(predicate)),
+            SourceContent::Table(entries) => entries.iter().any(|entry| entry.value.any_scalar(predicate)),
+        }
+    }
+
+    /// Consumes this value and everything in it, so that it is not reported as left over. Use this only if
+    /// another diagnostic covers the value, or if the source's own program does not use it either.
+    pub(super) fn consume(&self) {
+        match &self.content {
+            SourceContent::Null => {}
+            SourceContent::Scalar(_) => self.is_read.set(true),
+            SourceContent::List(items) => items.iter().for_each(SourceValue::consume),
+            SourceContent::Table(entries) => entries.iter().for_each(|entry| entry.value.consume()),
+        }
+    }
+
+    /// Consumes this value and everything in it, and creates the warning that says why it is not imported.
+    pub(super) fn reject(&self, message: impl Into<String>, hint: impl Into<String>) -> Diagnostic {
+        self.consume();
+        self.warning(message, hint).omitting(1)
     }
 
     /// Returns the entries of a table, or an empty slice for any other value.
@@ -85,10 +158,12 @@ impl SourceValue {
     }
 
     /// Parses the scalar as a number. JSON has only one number type, so `60.0` and `6e1` also count as
-    /// integers.
+    /// integers. Consumes the scalar only if it is valid.
     pub(super) fn parse_number<T: std::str::FromStr>(&self) -> Option<T> {
-        let text = self.as_str()?.trim();
-        text.parse().ok().or_else(|| text.parse::<f64>().ok()?.to_string().parse().ok())
+        let text = self.peek_text()?.trim();
+        let number: Option<T> =
+            text.parse().ok().or_else(|| text.parse::<f64>().ok()?.to_string().parse().ok());
+        number.inspect(|_| self.consume())
     }
 
     /// Warns about each scalar under one of `keys`, at any depth, that is not an unsigned integer. The
@@ -98,10 +173,11 @@ impl SourceValue {
             elements.iter().for_each(|element| element.warn_non_integers(keys, diagnostics));
         }
         for SourceEntry { key, value, .. } in self.entries() {
-            if value.as_str().is_some()
+            if value.peek_text().is_some()
                 && keys.contains(&key.as_str())
-                && value.parse_number::<u32>().is_none()
+                && value.unread_copy().parse_number::<u32>().is_none()
             {
+                value.consume();
                 let message =
                     format!("invalid `{key}`: expected a non-negative integer, found {}", value.describe());
                 diagnostics.push(
@@ -131,7 +207,7 @@ impl SourceValue {
             }
             other => SourceContent::Scalar(other.to_string()),
         };
-        SourceValue { span: span.clone(), content }
+        SourceValue::new(span.clone(), content)
     }
 
     /// Removes keys with a null value, at any depth. SDKs write `null` where the CLI omits the key.
@@ -146,10 +222,17 @@ impl SourceValue {
         }
     }
 
-    /// Returns whether the value of `key` is `true`, `on` or `yes`, ignoring case.
+    /// Returns whether the value of `key` is `true`, `on` or `yes`, ignoring case. Consumes the value only if it
+    /// is one of these words or their opposites.
     pub(super) fn is_enabled(&self, key: &str) -> bool {
-        let is_on = |text: &str| ["true", "on", "yes"].iter().any(|on| text.eq_ignore_ascii_case(on));
-        self.get_str(key).is_some_and(is_on)
+        let is_any = |words: [&str; 3]| {
+            self.peek_str(key).is_some_and(|text| words.iter().any(|word| text.eq_ignore_ascii_case(word)))
+        };
+        let is_on = is_any(["true", "on", "yes"]);
+        if is_on || is_any(["false", "off", "no"]) {
+            self.get(key).into_iter().for_each(SourceValue::consume);
+        }
+        is_on
     }
 
     /// Creates a warning at this value's span.

@@ -34,7 +34,7 @@ fn parse_file(
     };
     parser.skip_whitespace();
     match parser.peek() {
-        None => Ok(SourceValue { span: parser.span_at_cursor(0), content }),
+        None => Ok(SourceValue::new(parser.span_at_cursor(0), content)),
         Some(_) => {
             Err(Diagnostic::error(parser.span_at_cursor(1), "unexpected text after the end of the array"))
         }
@@ -183,10 +183,10 @@ impl VscfParser<'_> {
             }
             Some(_) => {
                 let (text, span) = self.parse_scalar()?;
-                return Ok(SourceValue { span, content: SourceContent::Scalar(text) });
+                return Ok(SourceValue::new(span, SourceContent::Scalar(text)));
             }
         };
-        Ok(SourceValue { span: start, content })
+        Ok(SourceValue::new(start, content))
     }
 
     /// Parses a quoted or unquoted string in a gdnsd configuration file, decoding escapes, and returns it

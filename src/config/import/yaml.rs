@@ -64,12 +64,12 @@ fn parse_document(
     loop {
         let (event, parser_span) = match events.next_event() {
             Some(event) => event.map_err(|error| parser.spans.convert_error(&error))?,
-            None => return Ok(SourceValue { span: parser.spans.start_span(), content: SourceContent::Null }),
+            None => return Ok(SourceValue::new(parser.spans.start_span(), SourceContent::Null)),
         };
         match event {
             Event::StreamStart | Event::DocumentStart(_) | Event::Nothing => {}
             Event::StreamEnd | Event::DocumentEnd => {
-                return Ok(SourceValue { span: parser.spans.start_span(), content: SourceContent::Null });
+                return Ok(SourceValue::new(parser.spans.start_span(), SourceContent::Null));
             }
             event => return parser.parse_value(event, parser_span, &mut events, 0),
         }
@@ -134,7 +134,7 @@ impl<'s> YamlParser<'s> {
                         format!("the file contains more than {MAX_VALUES} values"),
                     ));
                 }
-                return Ok(value.clone());
+                return Ok(value.unread_copy());
             }
             Event::SequenceStart(anchor, _) => {
                 let mut list = Vec::new();
@@ -153,7 +153,7 @@ impl<'s> YamlParser<'s> {
             }
             _ => return Err(Diagnostic::error(span, "unexpected end of file")),
         };
-        let value = SourceValue { span, content };
+        let value = SourceValue::new(span, content);
         if anchor != 0 {
             self.anchors.push((anchor, value.clone(), self.value_count - before));
         }

@@ -145,8 +145,7 @@ fn convert_geo(
     let probe = convert_health_check(&service.owner, record, diagnostics);
     let mut locations: Vec<(ClientMatch, &SourceValue, &str)> = Vec::new();
     for entry in record.get("geo").map(SourceValue::entries).unwrap_or_default() {
-        let key =
-            SourceValue { span: entry.key_span.clone(), content: SourceContent::Scalar(entry.key.clone()) };
+        let key = SourceValue::new(entry.key_span.clone(), SourceContent::Scalar(entry.key.clone()));
         locations.extend(
             parse_geo_code(&key, diagnostics).map(|clients| (clients, &entry.value, entry.key.as_str())),
         );

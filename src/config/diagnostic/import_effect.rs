@@ -1,0 +1,45 @@
+//! What a diagnostic of `steerdns import` means for the result, so that the import's summary can count it.
+
+use super::Diagnostic;
+use steerdns_core::dns::wire::name::Name;
+
+/// How the subject of a diagnostic was imported. Diagnostics of other commands keep the default.
+#[derive(Clone, Debug, Default)]
+pub struct ImportEffect {
+    pub(crate) outcome: ImportOutcome,
+    /// The DNS names whose answers or failover may differ from the source's.
+    pub(crate) names: Vec<Name>,
+}
+
+/// The line of an import's summary that counts a diagnostic.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum ImportOutcome {
+    /// The subject was imported, but behaves differently.
+    #[default]
+    Approximated,
+    /// This many records or settings were not imported.
+    Omitted(usize),
+    /// Nothing was lost or changed; the diagnostic only asks the operator to review something.
+    Advice,
+}
+
+impl Diagnostic {
+    /// Marks an import diagnostic as reporting `count` records or settings that were not imported.
+    pub(crate) fn omitting(mut self, count: usize) -> Diagnostic {
+        self.import_effect.outcome = ImportOutcome::Omitted(count);
+        self
+    }
+
+    /// Marks an import diagnostic as advice: nothing in the source was lost or changed.
+    pub(crate) fn advisory(mut self) -> Diagnostic {
+        self.import_effect.outcome = ImportOutcome::Advice;
+        self
+    }
+
+    /// Marks an import diagnostic as concerning the DNS name `name`, so that the summary does not count that
+    /// name as imported exactly.
+    pub(crate) fn affecting(mut self, name: &Name) -> Diagnostic {
+        self.import_effect.names.push(name.clone());
+        self
+    }
+}
