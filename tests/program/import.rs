@@ -7,9 +7,12 @@ mod dnscontrol;
 mod gdnsd;
 mod knot;
 mod octodns;
+mod octodns_records;
 mod pdns;
 mod relocated_paths;
 mod route53;
+mod route53_failover;
+mod summary;
 mod terraform;
 mod unsupported;
 
@@ -150,8 +153,12 @@ fn serve_imported(imported: Result<ImportOutput, Vec<Diagnostic>>) -> (SimServer
         imported.unwrap_or_else(|errors| panic!("{}", render_diagnostics(&errors, DiagnosticFormat::Short)));
     let mut texts = MemoryFiles::default();
     files.iter().for_each(|(path, text)| texts.insert(path.to_str().unwrap(), text));
-    let server = files.iter().find(|(path, _)| path.ends_with("steerdns.toml")).unwrap().0.to_str().unwrap();
-    texts.append(server, "\n[geoip]\ndatabases = [\"countries.mmdb\"]\n");
+    // The test database replaces the built-in table, so that client locations do not change with it.
+    let server = &files.iter().find(|(path, _)| path.ends_with("steerdns.toml")).unwrap().1;
+    texts.insert(
+        "steerdns.toml",
+        &server.replace("builtin = \"regions\"", "databases = [\"countries.mmdb\"]"),
+    );
     let dump: String = files.iter().map(|(path, text)| format!("=== {}\n{text}", path.display())).collect();
     let mut sim = SimServer::start(&texts).unwrap_or_else(|errors| panic!("{errors}\n{dump}"));
     sim.bring_all_up();
@@ -174,6 +181,15 @@ fn resolve_name(sim: &SimServer, name: &str, qtype: &str, client: &str) -> Strin
         }
         None if addresses.is_empty() => answer.status(),
         None => addresses.join(" "),
+    }
+}
+
+/// Fails the health checks of the addresses in 192.0.2.0/24 that end in one of `last_bytes`.
+fn fail_addresses(sim: &mut SimServer, last_bytes: &[u8]) {
+    for target in sim.select_targets("all", None) {
+        if last_bytes.iter().any(|last| target.spec.key.address.to_string() == format!("192.0.2.{last}")) {
+            sim.bring_down(&target);
+        }
     }
 }
 

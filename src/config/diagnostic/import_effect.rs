@@ -19,6 +19,8 @@ pub(crate) enum ImportOutcome {
     Approximated,
     /// This many records or settings were not imported.
     Omitted(usize),
+    /// The import added this many placeholder records, which the source does not have.
+    Placeholders(usize),
     /// Nothing was lost or changed; the diagnostic only asks the operator to review something.
     Advice,
 }
@@ -27,6 +29,12 @@ impl Diagnostic {
     /// Marks an import diagnostic as reporting `count` records or settings that were not imported.
     pub(crate) fn omitting(mut self, count: usize) -> Diagnostic {
         self.import_effect.outcome = ImportOutcome::Omitted(count);
+        self
+    }
+
+    /// Marks an import diagnostic as reporting `count` placeholder records that the source does not have.
+    pub(crate) fn adding_placeholders(mut self, count: usize) -> Diagnostic {
+        self.import_effect.outcome = ImportOutcome::Placeholders(count);
         self
     }
 

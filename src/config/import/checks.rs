@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::format_truncated_list;
 use super::lower::{sanitize_key, unique_key};
 use super::model::{ImportedProbe, ImportedService, ImportedSite};
 use crate::diagnostic::Diagnostic;
@@ -62,15 +63,19 @@ impl OutputChecks {
         let default_check =
             build_check(&format!("tcp-{default_port}"), CheckKind::Tcp, default_port, FALLBACK_TIMINGS[0]);
         let mut checks = OutputChecks { probes: Vec::new(), combined: Vec::new(), default_check };
-        let unchecked =
-            services.iter().find(|service| service.sites.iter().any(|site| site.probes.is_empty()));
-        if let Some(service) = unchecked {
-            let message = format!("`{}` has addresses without a health check", service.owner);
-            diagnostics.push(Diagnostic::warning(service.span.clone(), message).with_hint(format!(
-                "addresses that have no health check are imported with a TCP check on port \
-             {default_port}; edit the TCP check in zones/clusters.toml, or import again with \
-             `--port`"
-            )));
+        let is_unchecked =
+            |service: &&ImportedService| service.sites.iter().any(|site| site.probes.is_empty());
+        let unchecked: Vec<&ImportedService> = services.iter().copied().filter(is_unchecked).collect();
+        if let Some(first) = unchecked.first() {
+            let names = format_truncated_list(unchecked.iter().map(|service| &service.owner));
+            let verb = if unchecked.len() == 1 { "has" } else { "have" };
+            let message = format!("{names} {verb} addresses without a health check");
+            let warning = Diagnostic::warning(first.span.clone(), message).with_hint(format!(
+                "addresses that have no health check are imported with a TCP check on port {default_port}; \
+                 edit the TCP check in zones/clusters.toml, or import again with `--port`"
+            ));
+            diagnostics
+                .push(unchecked.iter().fold(warning, |warning, service| warning.affecting(&service.owner)));
         }
         let mut unique_probes: Vec<(ImportedProbe, u32)> = Vec::new();
         for service in services {

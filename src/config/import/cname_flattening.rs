@@ -174,7 +174,11 @@ impl FlatteningIndex {
                             let addresses = resolved.into_iter().flat_map(|node| node.addresses).collect();
                             add_node(&mut site.nodes, ImportedNode { addresses, target: None, ..node });
                         } else {
-                            resolved.into_iter().for_each(|resolved| add_node(&mut site.nodes, resolved));
+                            for mut resolved in resolved {
+                                resolved.override_state =
+                                    resolved.override_state.take().or_else(|| node.override_state.clone());
+                                add_node(&mut site.nodes, resolved);
+                            }
                         }
                     }
                     Err(FlattenError::External)
@@ -201,7 +205,12 @@ impl FlatteningIndex {
                             ),
                         };
                         let message = format!("`{}` points to `{name}`, {reason}", service.owner);
-                        diagnostics.push(Diagnostic::warning(span.clone(), message).with_hint(hint));
+                        diagnostics.push(
+                            Diagnostic::warning(span.clone(), message)
+                                .with_hint(hint)
+                                .omitting(1)
+                                .affecting(&service.owner),
+                        );
                     }
                 }
             }

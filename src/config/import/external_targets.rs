@@ -57,7 +57,7 @@ pub(super) fn drop_cname_conflicts(zones: &mut [ImportedZone], diagnostics: &mut
             };
             let span =
                 remove_record(zone, index, CommentReason::Skipped).unwrap_or_else(|| service_span.clone());
-            warnings.push(Diagnostic::warning(span, message).with_hint(hint));
+            warnings.push(Diagnostic::warning(span, message).with_hint(hint).omitting(1));
         }
         diagnostics.extend(warnings.into_iter().rev());
     }
@@ -76,7 +76,7 @@ fn drop_ipv6_only_sites(service: &mut ImportedService, diagnostics: &mut Vec<Dia
         );
         let hint = "the IPv6-only site is not imported, because a CNAME applies to both IPv4 and IPv6 \
              queries; replace the site with a dual-stack cluster";
-        diagnostics.push(Diagnostic::warning(service.span.clone(), message).with_hint(hint));
+        diagnostics.push(Diagnostic::warning(service.span.clone(), message).with_hint(hint).omitting(1));
         site.nodes.retain(|node| node.target.is_some());
     }
 }

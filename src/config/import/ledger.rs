@@ -14,6 +14,9 @@ use crate::diagnostic::{Diagnostic, SourceSpan};
 
 /// The maximum number of warnings about the keys of one table. More keys share a single warning.
 const MAX_WARNINGS_PER_TABLE: usize = 10;
+/// The maximum number of warnings about one key. If more tables have the key, as when each record has its own
+/// table, they share a single warning.
+const MAX_WARNINGS_PER_KEY: usize = 3;
 /// The hint of each warning about something that no importer consumed.
 const LEFTOVER_HINT: &str = "the importer does not convert this part of the source; if it affects DNS responses, \
      add an equivalent to the generated files";
@@ -30,6 +33,11 @@ pub(super) struct LedgerRules {
     pub(super) unset_values: &'static [&'static str],
 }
 
+impl LedgerRules {
+    /// The rules for a source in which every value matters.
+    pub(super) const STRICT: LedgerRules = LedgerRules { irrelevant: &[], unset_values: &[] };
+}
+
 /// The parsed source files of one import.
 #[derive(Default)]
 pub(super) struct ImportLedger {
@@ -40,7 +48,7 @@ pub(super) struct ImportLedger {
 #[derive(Default)]
 pub(super) struct LedgerBalance {
     /// The unread values, by their key and then by the key of the table that contains them.
-    leftovers: BTreeMap<(String, String), LeftoverGroup>,
+    leftovers: BTreeMap<String, BTreeMap<String, LeftoverGroup>>,
     /// The locations of the unread values, and of the records and tables that contain them.
     pub(super) incomplete_spans: Vec<SourceSpan>,
     /// The reasons why the other unread values are irrelevant.
@@ -48,6 +56,7 @@ pub(super) struct LedgerBalance {
 }
 
 /// The unread values that have the same key.
+#[derive(Clone)]
 struct LeftoverGroup {
     first_span: SourceSpan,
     count: usize,
@@ -91,9 +100,16 @@ impl LedgerBalance {
     /// Returns warnings about the unread parts of the source. All occurrences of a key share one warning, and
     /// so do the keys of a table that has many unread ones.
     pub(super) fn warnings(&self) -> Vec<Diagnostic> {
-        let mut tables: BTreeMap<&str, Vec<(&str, &LeftoverGroup)>> = BTreeMap::new();
-        for ((key, parent), group) in &self.leftovers {
-            tables.entry(parent.as_str()).or_default().push((key.as_str(), group));
+        let mut tables: BTreeMap<&str, Vec<(&str, LeftoverGroup)>> = BTreeMap::new();
+        for (key, parents) in &self.leftovers {
+            if let Some(first) = parents.values().next().filter(|_| parents.len() > MAX_WARNINGS_PER_KEY) {
+                let count = parents.values().map(|group| group.count).sum();
+                tables.entry("").or_default().push((key.as_str(), LeftoverGroup { count, ..first.clone() }));
+                continue;
+            }
+            for (parent, group) in parents {
+                tables.entry(parent.as_str()).or_default().push((key.as_str(), group.clone()));
+            }
         }
         let mut warnings = Vec::new();
         for (parent, groups) in &tables {
@@ -153,10 +169,11 @@ impl LedgerBalance {
             return false;
         }
         let mut unread_children = LedgerBalance::default();
-        let has_leftovers = if value.any_scalar(&SourceValue::is_read) {
+        let has_leftovers = if value.is_read() || value.any_scalar(&SourceValue::is_read) {
             self.collect_children(value, position, rules)
         } else if value.peek_text().is_some() || unread_children.collect_children(value, position, rules) {
-            let group = self.leftovers.entry((position.key.to_owned(), position.parent.to_owned()));
+            let group =
+                self.leftovers.entry(position.key.to_owned()).or_default().entry(position.parent.to_owned());
             let group = group.or_insert_with(|| LeftoverGroup {
                 first_span: position.span.clone(),
                 count: 0,
@@ -177,8 +194,8 @@ impl LedgerBalance {
 
 /// Creates one warning about the unread keys of the tables named `parent`. `groups` pairs each key with its
 /// occurrences, and must not be empty. Values are not quoted, because they may be secrets.
-fn leftover_warning(parent: &str, groups: &[(&str, &LeftoverGroup)]) -> Diagnostic {
-    let (first_key, first) = groups[0];
+fn leftover_warning(parent: &str, groups: &[(&str, LeftoverGroup)]) -> Diagnostic {
+    let (first_key, first) = &groups[0];
     let count: usize = groups.iter().map(|(_, group)| group.count).sum();
     let keys = format_truncated_list(groups.iter().map(|(key, _)| key));
     let location =
@@ -244,6 +261,11 @@ mod tests {
             assert!(records.iter().all(|record| record.get_str("name").is_some()));
         });
         assert_eq!(messages, ["`color` in `records` is not imported (10000 occurrences)"]);
+        let text: String = (0..100).map(|number| format!("name{number}: {{ttl: 1, color: red}}\n")).collect();
+        let messages = leftover_messages(&text, |root| {
+            assert!(root.entries().iter().all(|entry| entry.value.get_str("ttl").is_some()));
+        });
+        assert_eq!(messages, ["`color` is not imported (100 occurrences)"]);
         let text: String = (0..100).map(|number| format!("key{number}: 1\n")).collect();
         let messages = leftover_messages(&text, |_| {});
         assert!(

@@ -9,6 +9,7 @@ use super::checks::{OutputCheck, OutputChecks};
 use super::external_targets::{provider_name, split_sites_by_target};
 use super::format_truncated_list;
 use super::guess_location::{LocationGuess, guess_site_location};
+use super::merge::MAX_RULES;
 use super::model::{ImportModel, ImportedNode, ImportedRule, ImportedService, ImportedSite, ImportedZone};
 use super::simplify::simplify_service;
 use crate::diagnostic::{Diagnostic, SourceSpan};
@@ -20,6 +21,8 @@ use steerdns_core::topology::geo::location_table::LocationTable;
 
 /// The maximum number of addresses in an answer.
 const MAX_ANSWERS: usize = 64;
+/// The maximum TTL of a service.
+const MAX_TTL_SECS: u32 = 86_400;
 /// The maximum key length in bytes. Keys are also DNS labels, and need space for a suffix that makes them
 /// unique.
 const MAX_KEY_LEN: usize = 48;
@@ -115,6 +118,7 @@ pub(super) fn lower_model(
     diagnostics: &mut Vec<Diagnostic>,
 ) -> OutputConfig {
     for service in model.zones.iter_mut().flat_map(|zone| &mut zone.services) {
+        apply_service_limits(service, diagnostics);
         ensure_all_clients_answered(service, diagnostics);
         split_sites_by_target(service, diagnostics);
         simplify_service(service);
@@ -215,7 +219,7 @@ impl OutputConfig {
             policy,
             clusters: None,
             check,
-            ttl_secs: service.ttl_secs.clamp(1, 86_400),
+            ttl_secs: service.ttl_secs,
             answers: match service.sites.iter().all(|site| site.target().is_some()) {
                 true => 0,
                 false => choose_answer_count(service, diagnostics).clamp(1, MAX_ANSWERS),
@@ -299,6 +303,30 @@ impl OutputConfig {
         diagnostics
             .push(Diagnostic::warning(span, message).with_hint("review each `place` in zones/clusters.toml"));
     }
+}
+
+/// Adjusts the TTL of an imported service (steered name) to the range that steerdns allows. Warns if that
+/// changes the TTL, or if the service lost client routing rules because it had too many.
+fn apply_service_limits(service: &mut ImportedService, diagnostics: &mut Vec<Diagnostic>) {
+    let (owner, span) = (&service.owner, &service.span);
+    if service.sites.iter().any(|site| site.has_dropped_rules) {
+        let message = format!("`{owner}` has more than {MAX_RULES} routing rules");
+        let hint = format!(
+            "only the first {MAX_RULES} rules and the default rule are imported; add the others to \
+             zones/clusters.toml, where one rule can list many locations or networks"
+        );
+        diagnostics.push(Diagnostic::warning(span.clone(), message).with_hint(hint).omitting(1));
+    }
+    let ttl_secs = service.ttl_secs.clamp(1, MAX_TTL_SECS);
+    if ttl_secs != service.ttl_secs {
+        let message = format!(
+            "`{owner}` has a TTL of {}s, but the TTL of a service must be from 1s to {MAX_TTL_SECS}s",
+            service.ttl_secs
+        );
+        let hint = format!("the service is imported with a TTL of {ttl_secs}s");
+        diagnostics.push(Diagnostic::warning(span.clone(), message).with_hint(hint));
+    }
+    service.ttl_secs = ttl_secs;
 }
 
 /// Returns whether any client chooses between `service.sites[site_index]` and another site (address group) by

@@ -58,7 +58,15 @@ impl SiteRouting {
             self.rules = fallback;
             return;
         }
-        let mut rules: Vec<ImportedRule> = cross_rules(&self.rules, &fallback).take(MAX_RULES).collect();
+        let mut rules: Vec<ImportedRule> = cross_rules(&self.rules, &fallback).take(MAX_RULES + 1).collect();
+        if rules.len() > MAX_RULES {
+            // If the rule for all clients is among those dropped, it is kept without the fallback.
+            rules.truncate(MAX_RULES);
+            self.mark_dropped_rules();
+            rules.append(&mut self.rules);
+            self.rules = rules;
+            return self.drop_excess_rules();
+        }
         // A client that matches no rule of `fallback` keeps its current sites.
         if fallback.iter().all(|rule| rule.clients != ClientMatch::default()) {
             rules.append(&mut self.rules);
@@ -71,7 +79,26 @@ impl SiteRouting {
     pub(super) fn append_rules(&mut self, other: SiteRouting) {
         let other = self.absorb_sites(other);
         self.rules.extend(other);
-        self.rules.truncate(MAX_RULES);
+        self.drop_excess_rules();
+    }
+
+    /// Drops the client routing rules after the first [`MAX_RULES`], except for one rule that matches all
+    /// clients, and records the loss for a warning.
+    fn drop_excess_rules(&mut self) {
+        let excess = self.rules.split_off(self.rules.len().min(MAX_RULES));
+        let excess_count = excess.len();
+        let catch_all = excess.into_iter().find(|rule| rule.clients == ClientMatch::default());
+        if excess_count > usize::from(catch_all.is_some()) {
+            self.mark_dropped_rules();
+        }
+        self.rules.extend(catch_all);
+    }
+
+    /// Records that some client routing rules were dropped, so that the import warns about their service.
+    fn mark_dropped_rules(&mut self) {
+        if let Some(site) = self.sites.first_mut() {
+            site.has_dropped_rules = true;
+        }
     }
 
     /// Merges `other`, the same name's routing for the other address family (A or AAAA). Clients that match

@@ -41,6 +41,7 @@ mod model;
 mod nsd;
 mod octodns;
 mod pdns;
+mod rdata_text;
 mod record_list;
 mod relocated_paths;
 mod route53;
@@ -171,7 +172,9 @@ pub fn import_config(
         ImportFormat::Pdns | ImportFormat::Bind => import_each(&|file, loader, diagnostics| {
             pdns::import_file(file, format, view, loader, diagnostics)
         }),
-        ImportFormat::Octodns => import_each(&octodns::import_file),
+        ImportFormat::Octodns => import_each(&|file, loader, diagnostics| {
+            octodns::import_file(file, current_dir, loader, diagnostics)
+        }),
         ImportFormat::Route53 => route53::import_files(files, &loader, &mut diagnostics),
         ImportFormat::Terraform => terraform::import_files(files, options, &loader, &mut diagnostics),
         ImportFormat::Dnscontrol => dnscontrol::import_files(files, view, &loader, &mut diagnostics),
@@ -197,11 +200,11 @@ pub fn import_config(
     model.databases.iter_mut().for_each(|(path, _)| *path = current_dir.join(&*path));
     if let Some((path, _)) = model.databases.iter().find(|(_, exists)| !exists) {
         let message = format!(
-            "GeoIP database `{}` not found, so subdivision and ASN rules will not match any clients",
+            "GeoIP database `{}` not found, so clients may be located differently and ASN rules may not match",
             format_value(&path.to_string_lossy())
         );
         let hint = "copy the database to this machine and add it to `databases` under `[geoip]` in \
-             steerdns.toml; alternatively, set `builtin = \"regions\"`, which covers the \
+             steerdns.toml; without a database, steerdns uses the built-in region table, which covers the \
              subdivisions of some countries but has no ASN data (see docs/geoip.md)";
         diagnostics.push(global_warning(message).with_hint(hint));
     }
@@ -296,11 +299,15 @@ fn remove_static_addresses(zone: &mut ImportedZone, diagnostics: &mut Vec<Diagno
                 format_list(&addresses, "and")
             );
             let diagnostic = Diagnostic::warning(span, message);
-            diagnostics.push(diagnostic.with_hint(
-                "the static records are not imported, because the service answers all A and AAAA \
+            diagnostics.push(
+                diagnostic
+                    .with_hint(
+                        "the static records are not imported, because the service answers all A and AAAA \
              queries for this name; to keep serving those addresses, add them as nodes to one of \
              the service's clusters",
-            ));
+                    )
+                    .omitting(removed.len()),
+            );
         }
     }
 }

@@ -89,6 +89,9 @@ pub(super) struct ImportedSite {
     pub(super) min_nodes: usize,
     /// How many of the site's addresses go into one answer; 0 means all.
     pub(super) max_answers: usize,
+    /// Whether some rules of the site's service were dropped because there were too many. The flag is on a
+    /// site because sites are kept whenever rules are merged or rebuilt.
+    pub(super) has_dropped_rules: bool,
 }
 
 /// One machine, or several addresses that share one weight.
@@ -285,10 +288,15 @@ pub(super) fn add_service(
             "cannot merge the A and AAAA records for `{}`: the result would have too many routing rules",
             other.owner
         );
-        diagnostics.push(Diagnostic::warning(span, message).with_hint(
-            "only the record type that appears first is imported; add the records of the other \
+        diagnostics.push(
+            Diagnostic::warning(span, message)
+                .with_hint(
+                    "only the record type that appears first is imported; add the records of the other \
              type manually",
-        ));
+                )
+                .omitting(1)
+                .affecting(&other.owner),
+        );
     }
 }
 

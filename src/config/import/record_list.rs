@@ -80,7 +80,9 @@ impl ImportedZoneBuilder {
                 diagnostics.push(
                     diagnostic
                         .with_related(first.span.clone(), "first defined here")
-                        .with_hint("only the first steering configuration is imported"),
+                        .with_hint("only the first steering configuration is imported")
+                        .omitting(1)
+                        .affecting(&service.owner),
                 );
             }
             return;
@@ -89,7 +91,8 @@ impl ImportedZoneBuilder {
             let message = format!("`{}` has no usable addresses", service.owner);
             return diagnostics.push(
                 Diagnostic::warning(service.span, message)
-                    .with_hint("the service is not imported; add it manually"),
+                    .with_hint("the service is not imported; add it manually")
+                    .omitting(1),
             );
         }
         add_service(&mut self.services, service, diagnostics);
@@ -121,7 +124,8 @@ impl ImportedZoneBuilder {
         if !self.apex_types.contains("NS") {
             self.add_record(&origin, 3600, "NS", &server.to_string(), &span);
             let line_prefix = format!("{server} ");
-            if !self.lines.iter().any(|(line, _)| line.starts_with(&line_prefix)) {
+            let needs_address = !self.lines.iter().any(|(line, _)| line.starts_with(&line_prefix));
+            if needs_address {
                 self.add_record(&server, 3600, "A", "192.0.2.53", &span);
             }
             let message = format!(
@@ -132,7 +136,8 @@ impl ImportedZoneBuilder {
                 "`{label}` was added as a placeholder nameserver; replace it with the names \
          and addresses of your own nameservers"
             );
-            diagnostics.push(Diagnostic::warning(span.clone(), message).with_hint(hint));
+            let warning = Diagnostic::warning(span.clone(), message).with_hint(hint);
+            diagnostics.push(warning.adding_placeholders(1 + usize::from(needs_address)));
         }
         let records = zonefile::parse_record_lines(&origin, &self.lines, diagnostics)?;
         Some(ImportedZone { origin, span, records, original: None, services: self.services })

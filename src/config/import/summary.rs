@@ -11,11 +11,13 @@ use crate::diagnostic::import_effect::ImportOutcome;
 use crate::diagnostic::{Diagnostic, SourceSpan};
 use crate::text::wording::format_count;
 use steerdns_core::dns::wire::name::Name;
+use steerdns_core::dns::zone::record::rtype;
 
 /// The totals that end the output of an import.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ImportSummary {
-    /// The number of static records that were imported unchanged.
+    /// The number of static records that were imported unchanged. SOA records are not counted, because
+    /// many sources have none.
     pub exact_records: usize,
     /// The number of services (steered names) that no warning concerns.
     pub exact_services: usize,
@@ -75,9 +77,15 @@ impl ImportSummary {
             services.iter().flat_map(|service| &service.spans).map(span_key).collect();
         let mut inexact_spans: HashSet<_> = balance.incomplete_spans.iter().map(span_key).collect();
         let (mut inexact_names, mut seen) = (HashSet::<&Name>::new(), HashSet::new());
+        let mut placeholder_count = 0;
         for diagnostic in diagnostics {
             let (effect, span) = (&diagnostic.import_effect, diagnostic.span.as_ref().map(span_key));
             if effect.outcome == ImportOutcome::Advice {
+                continue;
+            }
+            if let ImportOutcome::Placeholders(count) = effect.outcome {
+                placeholder_count += count;
+                summary.approximated_settings += 1;
                 continue;
             }
             inexact_names.extend(&effect.names);
@@ -94,8 +102,10 @@ impl ImportSummary {
                 summary.approximated_settings += 1;
             }
         }
-        summary.exact_records =
-            records().filter(|record| !summary.approximated_names.contains(&record.owner)).count();
+        let exact = records().filter(|record| {
+            record.rtype != rtype::SOA && !summary.approximated_names.contains(&record.owner)
+        });
+        summary.exact_records = exact.count().saturating_sub(placeholder_count);
         for ServiceSource { owner, spans } in services {
             if inexact_names.contains(owner)
                 || spans.iter().any(|span| inexact_spans.contains(&span_key(span)))

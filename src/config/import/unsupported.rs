@@ -33,7 +33,8 @@ pub(super) fn drop_unsupported(zones: &mut [ImportedZone], diagnostics: &mut Vec
                 let message = format!("`{}` {reason}", service.owner);
                 diagnostics.push(
                     Diagnostic::warning(service.span.clone(), message)
-                        .with_hint("this service is not imported"),
+                        .with_hint("this service is not imported")
+                        .omitting(1),
                 );
                 return false;
             }
@@ -89,9 +90,11 @@ fn drop_invalid_addresses(service: &mut ImportedService, diagnostics: &mut Vec<D
                 let message =
                     format!("`{}` returns `{address}`, which is not a valid node address", service.owner);
                 diagnostics.push(
-                    Diagnostic::warning(service.span.clone(), message).with_hint(
-                        "the address is not imported; clients receive only the remaining addresses",
-                    ),
+                    Diagnostic::warning(service.span.clone(), message)
+                        .with_hint(
+                            "the address is not imported; clients receive only the remaining addresses",
+                        )
+                        .omitting(1),
                 );
             }
         }
@@ -106,7 +109,8 @@ fn sanitize_http_request(probe: &mut ImportedProbe, diagnostics: &mut Vec<Diagno
     let mut warn = |message: String| {
         diagnostics.push(
             Diagnostic::warning(probe.span.clone(), message)
-                .with_hint("the health check is imported without this setting"),
+                .with_hint("the health check is imported without this setting")
+                .omitting(1),
         )
     };
     let is_valid = |text: &str, extra_chars: &[u8]| {

@@ -20,7 +20,7 @@ pub(super) const MAX_NESTING_DEPTH: usize = 64;
 pub(super) struct SourceValue {
     pub(super) span: SourceSpan,
     pub(super) content: SourceContent,
-    /// Whether the importer consumed this scalar. Clones share the flag.
+    /// Whether the importer consumed this scalar, or recognized this table. Clones share the flag.
     is_read: Rc<Cell<bool>>,
 }
 
@@ -84,7 +84,15 @@ impl SourceValue {
         self.get(key)?.peek_text()
     }
 
-    /// Returns whether this value is a scalar that the importer has consumed.
+    /// Marks this table as one that the importer knows, so that its unread keys are reported by name even if
+    /// none of its keys is read.
+    pub(super) fn recognize_table(&self) {
+        if matches!(self.content, SourceContent::Table(_)) {
+            self.is_read.set(true);
+        }
+    }
+
+    /// Returns whether this value is a scalar that the importer has consumed, or a table that it recognized.
     pub(super) fn is_read(&self) -> bool {
         self.is_read.get()
     }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use saphyr_parser::{Event, Parser, ScanError, Span};
 
+use super::ledger::LedgerRules;
 use super::loader::{ImportFileLoader, resolve_relative_to};
 use super::value::{MAX_NESTING_DEPTH, SourceContent, SourceEntry, SourceValue};
 use crate::diagnostic::{Diagnostic, SourceFile, SourceSpan};
@@ -50,7 +51,8 @@ pub(super) fn parse_with_includes(
 }
 
 /// Parses the first YAML document in `source`. `loader` enables `!include`, and `depth` counts the includes
-/// that led to this file.
+/// that led to this file. If there is a `loader`, any further documents are registered with its ledger, which
+/// reports them as not imported.
 fn parse_document(
     source: &Arc<SourceFile>,
     loader: Option<&ImportFileLoader<'_>>,
@@ -61,19 +63,13 @@ fn parse_document(
     // Windows editors start files with a byte order mark. Replacing it with a newline preserves the offsets.
     let without_bom = source.text.strip_prefix('\u{feff}').map(|text| format!("\n{text}"));
     let mut events = Parser::new_from_str(without_bom.as_deref().unwrap_or(&source.text));
-    loop {
-        let (event, parser_span) = match events.next_event() {
-            Some(event) => event.map_err(|error| parser.spans.convert_error(&error))?,
-            None => return Ok(SourceValue::new(parser.spans.start_span(), SourceContent::Null)),
-        };
-        match event {
-            Event::StreamStart | Event::DocumentStart(_) | Event::Nothing => {}
-            Event::StreamEnd | Event::DocumentEnd => {
-                return Ok(SourceValue::new(parser.spans.start_span(), SourceContent::Null));
-            }
-            event => return parser.parse_value(event, parser_span, &mut events, 0),
+    let first = parser.parse_next_document(&mut events)?;
+    if let Some(loader) = loader.filter(|_| first.is_some()) {
+        while let Some(document) = parser.parse_next_document(&mut events)? {
+            loader.ledger.track(&document, &LedgerRules::STRICT);
         }
     }
+    Ok(first.unwrap_or_else(|| SourceValue::new(parser.spans.start_span(), SourceContent::Null)))
 }
 
 type YamlEvents<'t> = Parser<'t, saphyr_parser::StrInput<'t>>;
@@ -90,6 +86,21 @@ struct YamlParser<'s> {
 }
 
 impl<'s> YamlParser<'s> {
+    /// Parses the next YAML document in `events`. Returns `None` at the end of the file.
+    fn parse_next_document(
+        &mut self,
+        events: &mut YamlEvents<'s>,
+    ) -> Result<Option<SourceValue>, Diagnostic> {
+        while let Some(event) = events.next_event() {
+            match event.map_err(|error| self.spans.convert_error(&error))? {
+                (Event::StreamStart | Event::DocumentStart(_) | Event::DocumentEnd | Event::Nothing, _) => {}
+                (Event::StreamEnd, _) => break,
+                (event, parser_span) => return self.parse_value(event, parser_span, events, 0).map(Some),
+            }
+        }
+        Ok(None)
+    }
+
     /// Parses the YAML value that starts with `event`, consuming the rest of it from `events` and expanding
     /// aliases and includes. Fails if the nesting `depth` or the number of values exceeds its limit.
     fn parse_value(
@@ -189,12 +200,17 @@ impl<'s> YamlParser<'s> {
             if matches!(event, Event::MappingEnd) {
                 break;
             }
+            // A key such as `null` keeps its spelling, because the empty key means the zone apex in octoDNS.
+            let null_spelling = match &event {
+                Event::Scalar(text, ..) => ["null", "Null", "NULL"].into_iter().find(|word| **word == **text),
+                _ => None,
+            };
             let key = self.parse_value(event, parser_span, events, depth + 1)?;
             let (event, parser_span) = self.next_event(events)?;
             let value = self.parse_value(event, parser_span, events, depth + 1)?;
             let text = match key.content {
                 SourceContent::Scalar(text) => text,
-                SourceContent::Null => String::new(),
+                SourceContent::Null => null_spelling.unwrap_or("~").to_owned(),
                 _ => return Err(Diagnostic::error(key.span, "invalid key: expected a string")),
             };
             // The YAML 1.1 merge key, which octoDNS and others support.

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use super::emit::format_relative_name;
 use super::loader::{ImportFileLoader, resolve_relative_to};
 use super::model::{CommentReason, ImportedNode, ImportedService, ImportedZone, OriginalZoneFile};
+use super::rdata_text::format_structured_rdata;
 use crate::diagnostic::render;
 use crate::diagnostic::{Diagnostic, Severity, SourceFile, SourceSpan, has_errors};
 use crate::read::zone_filename::ZoneGuess;
@@ -99,8 +100,7 @@ pub(super) fn infer_origin(
         let diagnostic = Diagnostic::warning(SourceSpan { source: source.clone(), range: 0..0 }, message);
         diagnostics.push(diagnostic.with_hint(
             "if the file contains a different zone, specify the zone name in an `$ORIGIN` line at the top of \
-             the file",
-        ));
+             the file", ).advisory());
     }
     let bare_name = name.trim_end_matches(".zone").trim_start_matches("db.");
     Name::parse(inferred.as_ref().map_or(bare_name, |inferred| &inferred.stem), Some(&Name::root())).map_err(
@@ -201,8 +201,11 @@ pub(super) fn remove_signing_records(zone: &mut ImportedZone, diagnostics: &mut 
             }
         };
         let message = format!("the {type_name} record for `{}` is not imported", zone.origin);
-        diagnostics
-            .push(Diagnostic::warning(span.unwrap_or_else(|| zone.span.clone()), message).with_hint(hint));
+        diagnostics.push(
+            Diagnostic::warning(span.unwrap_or_else(|| zone.span.clone()), message)
+                .with_hint(hint)
+                .omitting(1),
+        );
     }
 }
 
@@ -213,6 +216,7 @@ pub(super) fn format_record(record: &Record) -> (String, String) {
     if matches!(record.rtype, rtype::A | rtype::AAAA | rtype::SOA) {
         return (record_type, data);
     }
+    let data = format_structured_rdata(record).unwrap_or(data);
     let source =
         Arc::new(SourceFile { path: "record".into(), text: format!("a. 60 {record_type} {data}\n") });
     let reparsed =
@@ -309,13 +313,10 @@ fn filter_valid_records(
             true => format!("not imported: {}", diagnostic.message),
             false => format!("zone `{}` is not imported: {}", file.origin, diagnostic.message),
         };
-        diagnostics.push(Diagnostic {
-            severity: Severity::Warning,
-            span,
-            message,
-            related: None,
-            ..diagnostic
-        });
+        diagnostics.push(
+            Diagnostic { severity: Severity::Warning, span, message, related: None, ..diagnostic }
+                .omitting(1),
+        );
     }
     has_soa.then_some((records, spans))
 }

@@ -1,5 +1,6 @@
 //! Tests imports from DNSControl.
 
+use super::accounting::{SourceAddition, assert_additions_are_reported, json_additions, line_additions};
 use super::*;
 
 #[test]
@@ -59,4 +60,38 @@ fn print_ir_fields_become_records_and_weights_become_a_service() {
         &inside,
     ));
     assert_answers(&sim, &[("mail.example.com", "A", CLIENT_DE, "10.0.0.25")]);
+}
+
+#[test]
+fn unknown_key_or_record_anywhere_is_reported() {
+    let ir = serde_json::json!({ "registrars": [{ "name": "none" }], "domains": [{
+        "name": "example.com", "meta": { "ns_ttl": "60" }, "nameservers": [{ "name": "ns.example.net" }],
+        "records": [
+            { "type": "A", "name": "a", "target": "192.0.2.1", "meta": { "r53_weight": "1", "r53_set_identifier": "a" } },
+            { "type": "R53_ALIAS", "name": "b", "target": "a", "r53_alias": { "type": "A" } },
+            { "type": "TXT", "name": "c", "txtstrings": ["text"], "filepos": "[line:1:1]" },
+        ],
+    }] })
+    .to_string();
+    let additions = json_additions(&ir, &["/registrars"]);
+    assert_additions_are_reported(ImportFormat::Dnscontrol, &[("ir.json", &ir)], "ir.json", &additions);
+}
+
+#[test]
+fn unknown_record_or_setting_in_get_zones_output_is_reported() {
+    let zones = "$ORIGIN example.com.\n@ IN NS ns.example.net.\na IN A 192.0.2.1\n;b IN R53_ALIAS a atype=A zone_id=Z\n";
+    let mut additions =
+        [line_additions(zones, "KEY IN KEYKEY data"), line_additions(zones, ";KEY IN KEYKEY")];
+    for line in zones.lines().skip(1) {
+        let text = zones.replace(line, &format!("{line} tomorrow=1"));
+        additions[0].push(SourceAddition { location: line.into(), text });
+    }
+    for additions in additions {
+        assert_additions_are_reported(
+            ImportFormat::Dnscontrol,
+            &[("example.com.zone", zones)],
+            "example.com.zone",
+            &additions,
+        );
+    }
 }

@@ -31,12 +31,16 @@ fn routing_policies_become_clusters_and_rules() {
         ],
     );
     let nodes = sim.snapshot.plan.inventory.clusters.iter().flat_map(|cluster| &cluster.nodes);
-    assert_eq!(nodes.filter(|node| node.static_override.is_some()).count(), 1, "weight 0");
+    assert_eq!(
+        nodes.filter(|node| node.static_override.is_some()).count(),
+        2,
+        "weight 0, and the unchecked secondary"
+    );
 }
 
 /// Builds the output of `aws route53 list-resource-record-sets` for example.com from (name, address or alias
 /// target, extra fields).
-fn record_sets_json(records: &[(&str, &str, Value)]) -> String {
+pub(super) fn record_sets_json(records: &[(&str, &str, Value)]) -> String {
     let fqdn = |name: &str| format!("{name}.example.com.");
     let sets = records.iter().map(|(name, target, extra)| {
         let mut record = json!({ "Name": fqdn(name), "Type": "A", "SetIdentifier": target });

@@ -64,7 +64,7 @@ fn traffic_policy_invalid_ttl_and_unknown_key_are_reported() {
         &[
             "invalid `TTL`: expected a non-negative integer, found `soon`",
             "`d.example.com.` has no `TTL`",
-            "ignoring `Tomorrow`",
+            "`Tomorrow` is not imported",
             "`e.example.com.` has no values",
         ],
     );

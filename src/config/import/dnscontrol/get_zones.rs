@@ -33,6 +33,7 @@ pub(super) fn parse_zones(
         let skipped_warning = |message: &str| {
             Diagnostic::warning(span.clone(), message)
                 .with_hint("not imported; use `steerdns import bind` for standard zone files")
+                .omitting(1)
         };
         if let Some(raw) = line.strip_prefix("$TTL ") {
             ttl_secs =
@@ -58,7 +59,7 @@ pub(super) fn parse_zones(
         let Some((zone, records)) = zones.last_mut() else { continue };
         match parse_record_line(line.trim_start_matches(';'), &zone.origin, records.last(), ttl_secs, &span) {
             Some(record) => records.push(record),
-            None if line.starts_with(';') => {}
+            None if line.starts_with(';') && !line.contains(" IN ") => {}
             None => diagnostics.push(skipped_warning("cannot parse this line as a DNSControl record")),
         }
     }
@@ -101,12 +102,21 @@ fn parse_record_line(
         "CNAME" | "DNAME" | "NS" | "PTR" | "ALIAS" | "R53_ALIAS" => {
             parse_name(fields.next()?, origin)?.to_string()
         }
-        _ => data.trim().into(),
+        _ => {
+            fields = "".split_whitespace();
+            data.trim().into()
+        }
     };
-    let alias_type = fields
-        .find_map(|field| field.strip_prefix("atype="))
-        .filter(|_| record_type == "R53_ALIAS")
-        .map(String::from);
+    // Settings can follow an address or a target. Unknown ones are reported as provider features.
+    for field in fields.take_while(|field| !field.starts_with(';')) {
+        let (key, value) = field.split_once('=').unwrap_or((field, "on"));
+        meta.insert(key.to_owned(), value.to_owned());
+    }
+    let mut alias_type = None;
+    if record_type == "R53_ALIAS" {
+        meta.remove("zone_id");
+        alias_type = meta.remove("atype");
+    }
     Some(DnsControlRecord {
         owner,
         ttl_secs,

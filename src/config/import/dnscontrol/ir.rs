@@ -1,7 +1,12 @@
 //! Parses the output of `dnscontrol print-ir`: the zones of a dnsconfig.js as JSON.
 
-use super::{DEFAULT_TTL_SECS, DnsControlRecord, FORMATS_HINT, parse_name};
+use std::collections::BTreeMap;
+
+use super::{
+    DEFAULT_TTL_SECS, DnsControlRecord, EVALUATE_HEALTH_KEY, FORMATS_HINT, is_provider_specific, parse_name,
+};
 use crate::diagnostic::Diagnostic;
+use crate::import::ledger::LedgerRules;
 use crate::import::record_list::ImportedZoneBuilder;
 use crate::import::unsupported_settings::UnsupportedSettings;
 use crate::import::value::SourceValue;
@@ -9,6 +14,28 @@ use crate::import::zonefile;
 use crate::text::wording::format_value;
 use crate::zonefile::normalize::quote_character_string;
 use steerdns_core::dns::wire::name::Name;
+
+/// The parts of `print-ir` output that do not affect DNS responses.
+pub(super) const LEDGER_RULES: LedgerRules = LedgerRules {
+    irrelevant: &[
+        (
+            "/registrars /dns_providers /domains/registrar /domains/dnsProviders */r53_alias/zone_id",
+            "registrar and provider accounts",
+        ),
+        (
+            "/domains/uniquename /domains/meta/dnscontrol_* */name_raw */name_unicode */records/subdomain \
+             */records/comparable */records/fields */records/filepos",
+            "source positions and alternative spellings",
+        ),
+        (
+            "/skip_record_audit /domains/recordsabsent /domains/unmanaged_disable_safety_check",
+            "instructions for updating the provider",
+        ),
+    ],
+    unset_values: &[""],
+};
+/// The keys of a zone that describe records which are not in the file. Warnings about the zone cover them.
+const UNMANAGED_KEYS: [&str; 4] = ["unmanaged", "ignored_names", "ignored_targets", "external_dns_prefix"];
 
 /// The hint for zones with records that DNSControl does not manage.
 const UNMANAGED_HINT: &str = "the zone may have records that are not in this file; export the complete zone with \
@@ -46,7 +73,7 @@ pub(super) fn parse_zones(
                 format_value(zone_name),
                 format_value(zone_tag)
             );
-            diagnostics.push(domain.warning(
+            diagnostics.push(domain.reject(
                 message,
                 "import each tag into a separate directory, using `--view` to select the tag",
             ));
@@ -54,7 +81,7 @@ pub(super) fn parse_zones(
         }
         let Ok(origin) = Name::parse(zone_name, Some(&Name::root())) else {
             diagnostics.push(
-                domain.warning(format!("invalid zone name `{}`", format_value(zone_name)), "not imported"),
+                domain.reject(format!("invalid zone name `{}`", format_value(zone_name)), "not imported"),
             );
             continue;
         };
@@ -67,7 +94,7 @@ pub(super) fn parse_zones(
             "IGNORE",
             UNMANAGED_HINT,
             domain.is_enabled("ignore_external_dns")
-                || ["unmanaged", "ignored_names"].iter().any(|key| !list(key).is_empty()),
+                || UNMANAGED_KEYS.iter().any(|key| !list(key).is_empty()),
         );
         report_if(
             "AUTODNSSEC_ON",
@@ -75,10 +102,12 @@ pub(super) fn parse_zones(
             domain.is_enabled("auto_dnssec"),
         );
         report_if("rawrecords", "run `dnscontrol print-ir` without `--raw`", !list("rawrecords").is_empty());
-        let meta = domain.get("meta").map(SourceValue::entries).unwrap_or_default();
-        let is_proxied = meta
-            .iter()
-            .any(|entry| entry.key == "cloudflare_proxy_default" && entry.value.as_str() == Some("on"));
+        UNMANAGED_KEYS
+            .into_iter()
+            .chain(["rawrecords"])
+            .filter_map(|key| domain.get(key))
+            .for_each(SourceValue::consume);
+        let is_proxied = domain.get("meta").is_some_and(|meta| meta.is_enabled("cloudflare_proxy_default"));
         report_if(
             "cloudflare_proxy_default",
             "steerdns does not proxy traffic, so the origin addresses will be visible to clients",
@@ -101,7 +130,7 @@ pub(super) fn parse_zones(
             if parsed.is_none() {
                 let [record_type, name] =
                     ["type", "name"].map(|key| format_value(record.get_str(key).unwrap_or_default()));
-                diagnostics.push(record.warning(
+                diagnostics.push(record.reject(
                     format!("cannot parse the {record_type} record for `{name}`"),
                     "not imported; add the record to the zone file manually",
                 ));
@@ -124,7 +153,16 @@ fn parse_record(record: &SourceValue, origin: &Name) -> Option<DnsControlRecord>
     let string = |key: &str| quote_character_string(text(key).as_bytes());
     let host = || Some(parse_name(if target.is_empty() { "." } else { target }, origin)?.to_string());
     let data = match record_type {
-        _ if !text("zonfefilepartial").is_empty() => text("zonfefilepartial").into(),
+        _ if !text("zonfefilepartial").is_empty() => {
+            // The same data is repeated in keys that start with the type, such as `dskeytag`.
+            let prefix = record_type.to_ascii_lowercase();
+            record
+                .entries()
+                .iter()
+                .filter(|entry| entry.key.starts_with(&prefix))
+                .for_each(|entry| entry.value.consume());
+            text("zonfefilepartial").into()
+        }
         "CNAME" | "DNAME" | "NS" | "PTR" | "ALIAS" | "R53_ALIAS" => host()?,
         "TXT" => match record
             .get("txtstrings")
@@ -168,14 +206,24 @@ fn parse_record(record: &SourceValue, origin: &Name) -> Option<DnsControlRecord>
         }
         _ => target.into(),
     };
+    if is_provider_specific(record_type) && record_type != "R53_ALIAS" {
+        // The warning about the type covers the whole record.
+        record.consume();
+    }
     let meta = record.get("meta").map(SourceValue::entries).unwrap_or_default().iter();
+    let mut meta: BTreeMap<String, String> =
+        meta.filter_map(|entry| Some((entry.key.clone(), entry.value.as_str()?.into()))).collect();
+    let alias = record.get("r53_alias");
+    if let Some(value) = alias.and_then(|alias| alias.get_str(EVALUATE_HEALTH_KEY)) {
+        meta.insert(EVALUATE_HEALTH_KEY.into(), value.into());
+    }
     Some(DnsControlRecord {
         owner: parse_name(record.get_str("name")?, origin)?,
         ttl_secs: record.get_number("ttl").filter(|ttl_secs| *ttl_secs > 0).unwrap_or(DEFAULT_TTL_SECS),
         record_type: record_type.into(),
         data,
-        alias_type: record.get("r53_alias").and_then(|alias| alias.get_str("type")).map(String::from),
-        meta: meta.filter_map(|entry| Some((entry.key.clone(), entry.value.as_str()?.into()))).collect(),
+        alias_type: alias.and_then(|alias| alias.get_str("type")).map(String::from),
+        meta,
         span: record.span.clone(),
     })
 }

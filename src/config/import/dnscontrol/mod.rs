@@ -21,8 +21,11 @@ use steerdns_core::dns::wire::name::Name;
 
 /// DNSControl's default TTL.
 const DEFAULT_TTL_SECS: u32 = 300;
+/// The `meta` key under which both parsers store whether an `R53_ALIAS` is unhealthy when its target is.
+const EVALUATE_HEALTH_KEY: &str = "evaluate_target_health";
 /// Keys of a record's `meta` that are imported, or that do not affect answers.
-const KNOWN_META_KEYS: [&str; 9] = [
+const KNOWN_META_KEYS: [&str; 10] = [
+    EVALUATE_HEALTH_KEY,
     "r53_weight",
     "r53_set_identifier",
     "r53_health_check_id",
@@ -67,10 +70,12 @@ pub(super) fn import_files(
                 return get_zones::parse_zones(&source, diagnostics);
             }
             let root = yaml::parse_single_document(&source)?;
-            match root.get("HealthChecks") {
-                Some(checks) => route53_refs.checks.extend_from_slice(checks.elements()),
-                None => return ir::parse_zones(&root, tag, &mut settings, diagnostics),
-            }
+            let Some(checks) = root.get("HealthChecks") else {
+                loader.ledger.track(&root, &ir::LEDGER_RULES);
+                return ir::parse_zones(&root, tag, &mut settings, diagnostics);
+            };
+            loader.ledger.track(&root, &route53::LEDGER_RULES);
+            route53_refs.checks.extend_from_slice(checks.elements());
             Ok(Vec::new())
         });
         zones.extend(parsed.map_err(|diagnostic| diagnostics.push(diagnostic)).unwrap_or_default());
@@ -81,6 +86,7 @@ pub(super) fn import_files(
     });
     let model = ImportModel { zones: zones.collect(), databases: Vec::new() };
     settings.report(diagnostics);
+    route53_refs.report_unused_checks(diagnostics);
     model
 }
 
@@ -121,7 +127,8 @@ fn add_records(
                 &span,
             );
         }
-        if ["A", "AAAA", "R53_ALIAS"].contains(&&*record_type) || meta.contains_key("r53_weight") {
+        let is_routed = meta.contains_key("r53_weight") || meta.contains_key("r53_health_check_id");
+        if ["A", "AAAA", "R53_ALIAS"].contains(&&*record_type) || is_routed {
             let (id, is_alias) = (meta.get("r53_set_identifier"), record_type == "R53_ALIAS");
             let record_type = alias_type.unwrap_or(record_type);
             let set = json!({
@@ -129,15 +136,18 @@ fn add_records(
                 "Weight": meta.get("r53_weight"), "HealthCheckId": meta.get("r53_health_check_id"), "ResourceRecords": [],
             });
             let (set, _) = sets.entry((owner, record_type, id.cloned())).or_insert((set, span));
+            let data = route53::decimal_escapes_to_octal(&data);
+            // DNSControl turns the setting off by default.
+            let evaluates_health = meta.get(EVALUATE_HEALTH_KEY).is_some_and(|value| value == "true");
             match set["ResourceRecords"].as_array_mut() {
                 Some(values) if !is_alias => values.push(json!({ "Value": data })),
-                _ => set["AliasTarget"] = json!({ "DNSName": data }),
+                _ => {
+                    set["AliasTarget"] = json!({ "DNSName": data, "EvaluateTargetHealth": evaluates_health })
+                }
             }
         } else if let ("ALIAS", Ok(target)) = (&*record_type, Name::parse(&data, Some(&Name::root()))) {
             zone.add_service(record_list::alias_service(owner, target, ttl_secs, &span), diagnostics);
-        } else if record_type.contains('_')
-            || ["URL", "URL301", "FRAME", "LUA", "AKAMAICDN", "AKAMAITLC"].contains(&&*record_type)
-        {
+        } else if is_provider_specific(&record_type) {
             let message = format!(
                 "the {} record for `{owner}` has a provider-specific type that is not part of \
              standard DNS",
@@ -145,7 +155,8 @@ fn add_records(
             );
             diagnostics.push(
                 Diagnostic::warning(span, message)
-                    .with_hint("the record is not imported; replace it with a service or a standard record"),
+                    .with_hint("the record is not imported; replace it with a service or a standard record")
+                    .omitting(1),
             );
         } else {
             zone.add_record(&owner, ttl_secs, &record_type, &data, &span);
@@ -153,6 +164,13 @@ fn add_records(
     }
     let sets: Vec<SourceValue> = sets.values().map(|(set, span)| SourceValue::from_json(set, span)).collect();
     route53::add_record_sets(zone, &sets, route53_refs, diagnostics);
+}
+
+/// Returns whether a DNSControl record type is a feature of one DNS provider, such as a redirect, rather than
+/// part of standard DNS.
+fn is_provider_specific(record_type: &str) -> bool {
+    record_type.contains('_')
+        || ["URL", "URL301", "FRAME", "LUA", "AKAMAICDN", "AKAMAITLC"].contains(&record_type)
 }
 
 /// Parses a DNSControl name, which is relative to `origin` unless it ends with a dot.

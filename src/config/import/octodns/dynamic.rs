@@ -1,14 +1,16 @@
 //! Converts client-dependent octoDNS records: `dynamic` with pools and rules, and the older `geo`.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
+use super::encode_name;
 use crate::diagnostic::Diagnostic;
 use crate::import::checks::build_check;
 use crate::import::http_checks;
 use crate::import::model::{
     ImportedNode, ImportedProbe, ImportedRule, ImportedService, ImportedSite, add_node,
 };
-use crate::import::value::{SourceContent, SourceValue};
+use crate::import::value::{SourceContent, SourceEntry, SourceValue};
 use crate::text::wording::format_value;
 use steerdns_core::dns::wire::name::Name;
 use steerdns_core::health::check::CheckKind;
@@ -57,71 +59,173 @@ fn convert_dynamic(
             (1..).zip(pool.value.get("values").map(SourceValue::elements).unwrap_or_default())
         {
             let Some(node) = parse_node(number, value.get("value").unwrap_or(value), diagnostics) else {
+                value.consume();
                 continue;
             };
             let override_state = match value.get_str("status") {
                 Some("up") => Some(("up", "`status: up` in octoDNS".to_owned())),
                 Some("down") => Some(("down", "`status: down` in octoDNS".to_owned())),
-                _ => None,
+                None | Some("obey") => None,
+                Some(other) => {
+                    let message = format!("unknown status `{}`", format_value(other));
+                    diagnostics
+                        .push(value.warning(message, "the health check decides whether the value is served"));
+                    None
+                }
             };
             let weight = value.get_number("weight").unwrap_or(1);
             add_node(&mut site.nodes, ImportedNode { weight, override_state, ..node });
         }
         service.sites.push(site);
     }
-    let pool_index = |name: &str| pools.iter().position(|pool| pool.key == name);
-    let mut by_subnet = Vec::new();
-    let mut by_location = Vec::new();
-    for rule in dynamic.get("rules").map(SourceValue::elements).unwrap_or_default() {
-        let mut sites = Vec::new();
-        let mut next = rule.get_str("pool").and_then(pool_index);
-        while let Some(index) = next.filter(|index| !sites.contains(index) && sites.len() < MAX_FALLBACKS) {
-            sites.push(index);
-            next = pools[index].value.get_str("fallback").and_then(pool_index);
-        }
-        let (subnets, geos) = (rule.get("subnets"), rule.get("geos"));
-        let prefixes = subnets
-            .map(SourceValue::string_elements)
-            .unwrap_or_default()
-            .into_iter()
-            .filter_map(Prefix::parse);
-        let prefixes: Vec<Prefix> = prefixes.collect();
-        if !prefixes.is_empty() {
-            by_subnet.push(ImportedRule::from_failover_order(
-                ClientMatch { prefixes, ..ClientMatch::default() },
-                sites.clone(),
-            ));
-        }
-        for geo in geos.map(SourceValue::elements).unwrap_or_default() {
-            by_location.extend(
-                parse_geo_code(geo, diagnostics)
-                    .map(|clients| ImportedRule::from_failover_order(clients, sites.clone())),
-            );
-        }
-        if subnets.or(geos).is_none() {
-            by_location.push(ImportedRule::from_failover_order(ClientMatch::default(), sites));
-        }
-    }
-    // Subnet rules precede geo rules, regardless of their order in the file.
-    service.rules = by_subnet.into_iter().chain(by_location).collect();
-    if service.rules.iter().all(|rule| rule.clients != ClientMatch::default()) {
-        add_default_site(&mut service, record, probe, diagnostics);
+    service.rules = convert_rules(dynamic, pools, diagnostics);
+    let mut used: BTreeSet<usize> = service.rules.iter().flat_map(ImportedRule::site_indexes).collect();
+    let default = parse_default_site(record, probe, diagnostics);
+    if service.rules.iter().any(|rule| rule.clients == ClientMatch::default()) {
+        used.extend(add_last_resort(&mut service, default));
+    } else {
+        let default = force_up_unprobed_nodes(default, &service.sites);
+        add_default_site(&mut service, default);
         let message = format!("`{}` has no catch-all rule", service.owner);
         let hint = "clients that match no rule get the record's `values`, as they do with NS1 and \
              Constellix; Route 53 returns no answer to such clients";
         diagnostics.push(dynamic.warning(message, hint));
     }
+    for (_, pool) in pools.iter().enumerate().filter(|(index, _)| !used.contains(index)) {
+        let message = format!("no rule for `{}` uses pool `{}`", service.owner, format_value(&pool.key));
+        diagnostics.push(pool.value.reject(message, "the pool is not imported"));
+    }
     service
 }
 
-/// Adds an octoDNS record's own `values` to `service` as the site (address group) `default`, with a rule that
-/// sends all remaining clients there. `probe` is its health check.
-fn add_default_site(
-    service: &mut ImportedService,
+/// Converts the `rules` of an octoDNS `dynamic` block into rules that send clients to `pools`, by index. The
+/// most specific rules come first, because DNS providers match that way regardless of the order in the file.
+fn convert_rules(
+    dynamic: &SourceValue,
+    pools: &[SourceEntry],
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Vec<ImportedRule> {
+    let mut rules: Vec<ImportedRule> = Vec::new();
+    for rule in dynamic.get("rules").map(SourceValue::elements).unwrap_or_default() {
+        let Some(pool) = rule.get("pool") else {
+            diagnostics.push(rule.reject("missing required key `pool`", "the rule is not imported"));
+            continue;
+        };
+        let sites = follow_fallbacks(pool, pools, diagnostics);
+        let [subnets, geos] =
+            ["subnets", "geos"].map(|key| rule.get(key).map(SourceValue::elements).unwrap_or_default());
+        let mut prefixes = Vec::new();
+        for subnet in subnets {
+            match subnet.as_str().and_then(Prefix::parse) {
+                Some(prefix) => prefixes.push(prefix),
+                None => diagnostics.push(subnet.reject(
+                    format!("expected a subnet, found {}", subnet.describe()),
+                    "the subnet is not imported",
+                )),
+            }
+        }
+        let mut matches: Vec<ClientMatch> =
+            geos.iter().filter_map(|geo| parse_geo_code(geo, diagnostics)).collect();
+        if !prefixes.is_empty() || subnets.is_empty() && geos.is_empty() {
+            matches.push(ClientMatch { prefixes, ..ClientMatch::default() });
+        }
+        rules.extend(
+            matches.into_iter().map(|clients| ImportedRule::from_failover_order(clients, sites.clone())),
+        );
+    }
+    rules.sort_by_key(|ImportedRule { clients, .. }| {
+        [
+            clients.prefixes.is_empty(),
+            clients.subdivisions.is_empty(),
+            clients.countries.is_empty(),
+            clients.continents.is_empty(),
+        ]
+    });
+    rules
+}
+
+/// Returns the indexes in `pools` of the octoDNS pool that `first` names and of its chain of fallback pools.
+/// Warns if the chain ends at an undefined pool or is too long.
+fn follow_fallbacks(
+    first: &SourceValue,
+    pools: &[SourceEntry],
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Vec<usize> {
+    let (mut chain, mut next) = (Vec::new(), Some(first));
+    while let Some(reference) = next {
+        let name = reference.as_str();
+        let Some(index) = pools.iter().position(|pool| Some(pool.key.as_str()) == name) else {
+            // `default` stands for the record's own `values`, which end every chain.
+            if name != Some("default") {
+                let message = format!("expected the name of a pool, found {}", reference.describe());
+                diagnostics.push(
+                    reference.reject(message, "clients get the record's `values` instead of this pool"),
+                );
+            }
+            break;
+        };
+        if chain.contains(&index) {
+            break;
+        }
+        if chain.len() == MAX_FALLBACKS {
+            let message = format!("more than {MAX_FALLBACKS} pools fall back to each other");
+            diagnostics.push(reference.reject(message, "the rest of the fallback chain is not imported"));
+            break;
+        }
+        chain.push(index);
+        next = pools[index].value.get("fallback").filter(|fallback| !fallback.elements().is_empty());
+    }
+    chain
+}
+
+/// Ends every rule of `service` with `default`, the site (address group) of an octoDNS record's own `values`,
+/// which clients get when their pool and its fallbacks are down. Returns the indexes of the sites it used.
+///
+/// `values` often repeats the addresses of pools. Such pools are used instead of the repeated addresses,
+/// because `steerdns check` warns about an address that is in two clusters.
+fn add_last_resort(service: &mut ImportedService, default: ImportedSite) -> Vec<usize> {
+    let is_repeated = |index: &usize| {
+        let nodes = &service.sites[*index].nodes;
+        let mut served =
+            nodes.iter().filter(|node| !matches!(node.override_state, Some(("down", _)))).peekable();
+        served.peek().is_some() && served.all(|node| has_endpoint(&default, node))
+    };
+    let mut fallbacks: Vec<usize> = (0..service.sites.len()).filter(is_repeated).collect();
+    let mut default = force_up_unprobed_nodes(default, &service.sites);
+    default.nodes.retain(|node| !fallbacks.iter().any(|index| has_endpoint(&service.sites[*index], node)));
+    if !default.nodes.is_empty() {
+        // All clusters of a service return the same number of addresses, and a pool's weights need that to be 1.
+        default.max_answers = usize::from(service.sites.iter().any(|site| site.nodes.len() > 1));
+        fallbacks.push(service.sites.len());
+        service.sites.push(default);
+    }
+    for rule in &mut service.rules {
+        fallbacks.iter().for_each(|site| rule.add_fallback(*site));
+    }
+    fallbacks
+}
+
+/// Forces up the nodes of `default`, an octoDNS record's own `values`, that are in none of its `pools`. DNS
+/// providers do not probe such addresses, so they may not pass the record's health check.
+fn force_up_unprobed_nodes(mut default: ImportedSite, pools: &[ImportedSite]) -> ImportedSite {
+    for node in default.nodes.iter_mut().filter(|node| !pools.iter().any(|pool| has_endpoint(pool, node))) {
+        node.override_state = Some(("up", "default `values` had no health check in octoDNS".into()));
+    }
+    default
+}
+
+/// Returns whether `site`, an imported address group, has a node with the same addresses or hostname as `node`.
+fn has_endpoint(site: &ImportedSite, node: &ImportedNode) -> bool {
+    site.nodes.iter().any(|other| other.addresses == node.addresses && other.target() == node.target())
+}
+
+/// Converts an octoDNS record's own `values` into the site (address group) `default`. `probe` is its health
+/// check.
+fn parse_default_site(
     record: &SourceValue,
     probe: Option<ImportedProbe>,
     diagnostics: &mut Vec<Diagnostic>,
-) {
+) -> ImportedSite {
     let mut site = ImportedSite {
         name: "default".into(),
         probes: probe.into_iter().collect(),
@@ -131,8 +235,16 @@ fn add_default_site(
     for (number, value) in (1..).zip(values.map(SourceValue::elements).unwrap_or_default()) {
         parse_node(number, value, diagnostics).into_iter().for_each(|node| add_node(&mut site.nodes, node));
     }
-    service.rules.push(ImportedRule::from_failover_order(ClientMatch::default(), [service.sites.len()]));
-    service.sites.push(site);
+    site
+}
+
+/// Adds `default`, the site (address group) of an octoDNS record's own `values`, to `service`. It serves the
+/// clients that match no rule, and those whose other sites are all down.
+fn add_default_site(service: &mut ImportedService, default: ImportedSite) {
+    let index = service.sites.len();
+    service.rules.iter_mut().for_each(|rule| rule.add_fallback(index));
+    service.rules.push(ImportedRule::from_failover_order(ClientMatch::default(), [index]));
+    service.sites.push(default);
 }
 
 /// Adds a site (address group) to `service` for each location of an octoDNS `geo` record, with a rule that
@@ -146,9 +258,10 @@ fn convert_geo(
     let mut locations: Vec<(ClientMatch, &SourceValue, &str)> = Vec::new();
     for entry in record.get("geo").map(SourceValue::entries).unwrap_or_default() {
         let key = SourceValue::new(entry.key_span.clone(), SourceContent::Scalar(entry.key.clone()));
-        locations.extend(
-            parse_geo_code(&key, diagnostics).map(|clients| (clients, &entry.value, entry.key.as_str())),
-        );
+        match parse_geo_code(&key, diagnostics) {
+            Some(clients) => locations.push((clients, &entry.value, entry.key.as_str())),
+            None => entry.value.consume(),
+        }
     }
     // Most specific first: `NA-US-CA`, `NA-US`, `NA`.
     locations.sort_by_key(|(.., key)| std::cmp::Reverse(key.split('-').count()));
@@ -166,10 +279,7 @@ fn convert_geo(
         service.rules.push(ImportedRule::from_failover_order(clients, [service.sites.len()]));
         service.sites.push(site);
     }
-    // If all addresses for a location are down, the default addresses are used.
-    let default = service.sites.len();
-    service.rules.iter_mut().for_each(|rule| rule.add_fallback(default));
-    add_default_site(&mut service, record, probe, diagnostics);
+    add_default_site(&mut service, parse_default_site(record, probe, diagnostics));
     service
 }
 
@@ -181,9 +291,9 @@ fn parse_node(number: usize, value: &SourceValue, diagnostics: &mut Vec<Diagnost
     if let Ok(ip) = text.parse() {
         return Some(ImportedNode::new(name, ip));
     }
-    let target = Name::parse(text, None).ok();
+    let target = Name::parse(&encode_name(text), None).ok();
     if target.is_none() {
-        diagnostics.push(value.warning(
+        diagnostics.push(value.reject(
             format!("expected an IP address or a fully qualified domain name, found {}", value.describe()),
             "the value is not imported",
         ));
@@ -210,7 +320,7 @@ fn parse_geo_code(geo: &SourceValue, diagnostics: &mut Vec<Diagnostic>) -> Optio
         _ => None,
     };
     if parsed.is_none() {
-        diagnostics.push(geo.warning(
+        diagnostics.push(geo.reject(
             format!("unknown geo code `{}`", format_value(code)),
             "the geo code is not imported because it matches no clients",
         ));
@@ -231,9 +341,17 @@ fn convert_health_check(
     let protocol = text("protocol").unwrap_or("HTTPS").to_ascii_uppercase();
     let port = options.and_then(|options| options.get_number("port"));
     let name = owner.to_string();
-    let host = text("host").unwrap_or(name.trim_start_matches("*.").trim_end_matches('.'));
+    // An empty or null `host` means that the request has the node's address as its host.
+    let host = match options.and_then(|options| options.get("host")) {
+        Some(host) => host.as_str().unwrap_or_default(),
+        None => name.trim_start_matches("*.").trim_end_matches('.'),
+    };
     let kind = match protocol.as_str() {
-        "TCP" => CheckKind::Tcp,
+        "TCP" => {
+            // octoDNS ignores the path of a TCP check.
+            text("path");
+            CheckKind::Tcp
+        }
         "HTTP" | "HTTPS" => http_checks::build_http_check(
             protocol == "HTTPS",
             Some(host),
@@ -243,11 +361,12 @@ fn convert_health_check(
         ),
         _ => {
             let message = format!("cannot import a health check with protocol `{}`", format_value(&protocol));
-            diagnostics.push(record.warning(message, "add a health check manually"));
+            diagnostics.push(options.unwrap_or(record).reject(message, "add a health check manually"));
             return None;
         }
     };
-    let port = port.unwrap_or(if protocol == "HTTP" { 80 } else { 443 });
+    // octoDNS uses this port for every protocol, even plain HTTP.
+    let port = port.unwrap_or(443);
     let key = match kind {
         CheckKind::Tcp => format!("tcp-{port}"),
         _ => format!("{}-{host}", kind.as_str()),

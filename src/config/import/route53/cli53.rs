@@ -6,11 +6,12 @@
 //! www   86400  AWS  ALIAS  A play $self false
 //! ```
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde_json::{Value as Json, json};
 
-use super::{Route53References, add_record_sets};
+use super::{LEDGER_RULES, Route53References, add_record_sets};
 use crate::diagnostic::{Diagnostic, SourceFile};
 use crate::import::loader::ImportFileLoader;
 use crate::import::model::{CommentReason, ImportedZone};
@@ -55,17 +56,30 @@ pub(super) fn import_zone(
             || !is_alias && !routing.starts_with("routing=")
         {
             standard += line;
-        } else if let Some(mut record) = parse_record_line(&fields, routing, &origin) {
+            let is_record = fields.first().is_some_and(|first| !first.starts_with(';'));
+            if is_record && routing.contains('=') && data.matches('"').count() % 2 == 0 {
+                let message = format!(
+                    "cannot import `{}` for a record without a routing policy",
+                    format_value(routing)
+                );
+                let hint = "the record is imported as a static record";
+                diagnostics.push(Diagnostic::warning(span, message).with_hint(hint).omitting(1));
+            }
+        } else if let Some(record) = parse_record_line(&fields, routing, &origin) {
             // Each value of a record set is on its own line.
             let keys = ["Name", "Type", "SetIdentifier"];
-            let same = records.last_mut().filter(|(last, _)| keys.iter().all(|key| last[key] == record[key]));
-            match same.and_then(|(same, _)| same.get_mut("ResourceRecords")?.as_array_mut()) {
-                Some(values) => values.push(record["ResourceRecords"][0].take()),
+            let is_same_set = |last: &Json| {
+                keys.iter().all(|key| last[key] == record[key])
+                    && last["ResourceRecords"].is_array()
+                    && record["ResourceRecords"].is_array()
+            };
+            match records.last_mut().filter(|(last, _)| is_same_set(last)) {
+                Some((set, _)) => merge_into_record_set(set, &record),
                 None => records.push((record, span)),
             }
         } else {
             let message = format!("cannot parse `{}` as a cli53 record", format_value(line));
-            diagnostics.push(Diagnostic::warning(span, message).with_hint("not imported"));
+            diagnostics.push(Diagnostic::warning(span, message).with_hint("not imported").omitting(1));
         }
         standard.push('\n');
     }
@@ -74,8 +88,9 @@ pub(super) fn import_zone(
         zonefile::parse_zone(&standard, &origin, ZoneDialect::default(), None, loader, diagnostics)?;
     let mut records: Vec<SourceValue> =
         records.iter().map(|(record, span)| SourceValue::from_json(record, span)).collect();
+    records.iter().for_each(|record| loader.ledger.track(record, &LEDGER_RULES));
     // Aliases can also point to static addresses.
-    let mut static_sets = std::collections::BTreeMap::<_, Vec<Json>>::new();
+    let mut static_sets = BTreeMap::<_, Vec<Json>>::new();
     for (record, address) in
         zone.records.iter().filter_map(|record| Some((record, zonefile::record_address(record)?)))
     {
@@ -98,6 +113,38 @@ pub(super) fn import_zone(
     Some(zone)
 }
 
+/// Adds the values of `record`, one line of a `cli53 export`, to the record `set` from the preceding lines,
+/// along with any settings that only this line has.
+fn merge_into_record_set(set: &mut Json, record: &Json) {
+    if let Some(values) = set["ResourceRecords"].as_array_mut() {
+        values.push(record["ResourceRecords"][0].clone());
+    }
+    for (key, value) in record.as_object().into_iter().flatten() {
+        if set[key].is_null() {
+            set[key] = value.clone();
+        }
+    }
+}
+
+/// Parses the `key=value` and `key="quoted value"` attributes in the routing comment of a `cli53 export` line.
+/// Returns `None` if the comment contains anything else.
+fn parse_attributes(mut comment: &str) -> Option<BTreeMap<&str, &str>> {
+    let mut attributes = BTreeMap::new();
+    while !comment.trim().is_empty() {
+        let (key, rest) = comment.trim_start().split_once('=')?;
+        let (value, rest) = match rest.strip_prefix('"') {
+            Some(quoted) => {
+                let (end, _) = quoted.match_indices('"').find(|(end, _)| !quoted[..*end].ends_with('\\'))?;
+                (&quoted[..end], &quoted[end + 1..])
+            }
+            None => rest.split_once(' ').unwrap_or((rest, "")),
+        };
+        attributes.insert(key, value);
+        comment = rest;
+    }
+    Some(attributes)
+}
+
 /// Converts the `fields` of a `cli53 export` line, and the `routing` attributes from its comment, to the JSON
 /// of Route 53's `list-resource-record-sets`. Returns `None` if the line is not `owner ttl class type data`,
 /// or if its routing policy is unknown.
@@ -108,9 +155,10 @@ fn parse_record_line(fields: &[&str], routing: &str, origin: &Name) -> Option<Js
     };
     let mut record = match *fields {
         // Only services are taken from these records, so a CNAME alias becomes an address alias.
-        [owner, _, "AWS", "ALIAS", record_type, target, ..] => {
+        [owner, _, "AWS", "ALIAS", record_type, target, ref rest @ ..] if rest.len() <= 2 => {
             let record_type = if record_type == "CNAME" && routing.is_empty() { "A" } else { record_type };
-            json!({ "Name": name(owner)?, "Type": record_type, "AliasTarget": { "DNSName": name(target)? } })
+            let alias = json!({ "DNSName": name(target)?, "EvaluateTargetHealth": rest.get(1) });
+            json!({ "Name": name(owner)?, "Type": record_type, "AliasTarget": alias })
         }
         [owner, ttl, "IN", record_type, ref data @ ..] => {
             let data = if record_type == "CNAME" { name(data.first()?)? } else { data.join(" ") };
@@ -119,12 +167,10 @@ fn parse_record_line(fields: &[&str], routing: &str, origin: &Name) -> Option<Js
         }
         _ => return None,
     };
-    let attribute = |key: &str| {
-        let (_, rest) = routing.split_once(&format!("{key}="))?;
-        rest.strip_prefix('"').map_or_else(|| rest.split(' ').next(), |quoted| quoted.split('"').next())
-    };
+    let mut attributes = parse_attributes(routing)?;
+    let mut attribute = |key: &str| attributes.remove(key);
     match attribute("routing") {
-        None => return Some(record),
+        None => {}
         Some("LATENCY") => record["Region"] = attribute("region")?.into(),
         Some("WEIGHTED") => record["Weight"] = attribute("weight")?.parse::<u32>().ok()?.into(),
         Some("FAILOVER") => record["Failover"] = attribute("failover")?.into(),
@@ -138,5 +184,9 @@ fn parse_record_line(fields: &[&str], routing: &str, origin: &Name) -> Option<Js
     }
     record["SetIdentifier"] = attribute("identifier").into();
     record["HealthCheckId"] = attribute("healthCheckId").into();
+    // Nothing reads the other attributes, so they are reported as not imported.
+    for (key, value) in attributes {
+        record[format!("{key}=")] = value.into();
+    }
     Some(record)
 }

@@ -96,7 +96,7 @@ pub(super) fn parse_geolocation(
     if clients == ClientMatch::default() && (continent.is_some() || code != "*") {
         let message = format!("unknown location `{}`", format_value(continent.unwrap_or(code)));
         diagnostics
-            .push(location.warning(message, "the location is not imported because it matches no clients"));
+            .push(location.reject(message, "the location is not imported because it matches no clients"));
         return None;
     }
     Some(clients)

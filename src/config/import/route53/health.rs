@@ -1,15 +1,18 @@
 //! Converts Route 53 health checks.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
 use super::Route53Converter;
+use super::unchecked::clear_unchecked_marks;
 use crate::diagnostic::Diagnostic;
 use crate::import::checks;
 use crate::import::http_checks;
 use crate::import::model::{ImportedProbe, ImportedSite};
 use crate::import::value::SourceValue;
 use crate::text::wording::format_value;
+use steerdns_core::dns::wire::name::Name;
 use steerdns_core::health::check::CheckKind;
 
 impl Route53Converter<'_> {
@@ -22,13 +25,22 @@ impl Route53Converter<'_> {
         diagnostics: &mut Vec<Diagnostic>,
     ) {
         let Some(id) = record.get_str("HealthCheckId") else { return };
-        let Some(check) = self.checks.iter().find(|check| check.get_str("Id") == Some(id)) else {
+        clear_unchecked_marks(site);
+        let Some(check) = self.checks.iter().find(|check| check.peek_str("Id") == Some(id)) else {
             let message = format!("health check `{}` not found in the input files", format_value(id));
-            diagnostics
-                .push(record.warning(message, "also pass the output of `aws route53 list-health-checks`"));
+            diagnostics.push(
+                record
+                    .warning(message, "also pass the output of `aws route53 list-health-checks`")
+                    .omitting(1),
+            );
             return;
         };
-        let Some(config) = check.get("HealthCheckConfig") else { return };
+        check.get("Id").into_iter().for_each(SourceValue::consume);
+        let Some(config) = check.get("HealthCheckConfig") else {
+            let message = format!("health check `{}` has no `HealthCheckConfig`", format_value(id));
+            return diagnostics
+                .push(check.reject(message, "pass the complete output of `aws route53 list-health-checks`"));
+        };
         let is_inverted = config.is_enabled("Inverted");
         // Route 53 treats a disabled check as healthy, or as unhealthy if it is also `Inverted`.
         let override_state = match (config.is_enabled("Disabled"), is_inverted) {
@@ -50,18 +62,54 @@ impl Route53Converter<'_> {
         if let Some((verdict, reason)) = override_state {
             let override_state = Some((verdict, format!("health check was {reason} in Route 53")));
             site.nodes.iter_mut().for_each(|node| node.override_state.clone_from(&override_state));
-            return;
+            return config.consume();
         }
-        let addresses = || site.nodes.iter().flat_map(|node| &node.addresses);
-        let probed = config.get_str("IPAddress").and_then(|address| address.parse::<IpAddr>().ok());
-        if let Some(probed) = probed.filter(|probed| addresses().all(|address| address != probed)) {
-            let message = format!(
-                "health check `{}` probes `{probed}`, which is not one of the record's addresses",
-                format_value(id)
-            );
-            diagnostics.push(record.warning(message, "steerdns probes the record's addresses instead"));
+        let Some(probe) = self.convert_health_check(config, diagnostics) else { return check.consume() };
+        if let Some(endpoint) = self.describe_other_endpoint(config, site) {
+            let message = format!("health check `{}` probes {endpoint}", format_value(id));
+            let hint = "steerdns probes each of the record's addresses instead, so make sure that the nodes pass \
+                 this health check, or set `probe` on the nodes to probe another address";
+            diagnostics.push(record.warning(message, hint));
         }
-        site.probes = self.convert_health_check(config, diagnostics).into_iter().collect();
+        // An alias can have its own health check in addition to its target's.
+        if site.probes.iter().all(|existing| existing.check != probe.check) {
+            site.probes.push(probe);
+        }
+    }
+
+    /// Describes what a Route 53 `HealthCheckConfig` probes, if that is not known to be the same as the nodes
+    /// of `site`, the group of addresses imported from the record. Route 53 probes `IPAddress` or, without
+    /// it, whatever `FullyQualifiedDomainName` resolves to.
+    fn describe_other_endpoint(&self, config: &SourceValue, site: &ImportedSite) -> Option<String> {
+        let addresses: BTreeSet<IpAddr> =
+            site.nodes.iter().flat_map(|node| &node.addresses).copied().collect();
+        if let Some(text) = config.get_str("IPAddress") {
+            let is_own = text.parse::<IpAddr>().is_ok_and(|probed| addresses.contains(&probed));
+            let relation = match (is_own, addresses.len()) {
+                (true, 1) => return None,
+                (true, _) => "is only one of the record's addresses",
+                (false, _) => "is not one of the record's addresses",
+            };
+            return Some(format!("`{}`, which {relation}", format_value(text)));
+        }
+        let text = config.get_str("FullyQualifiedDomainName")?;
+        let is_own = Name::parse(text, Some(&Name::root())).is_ok_and(|host| match site.target() {
+            // The alias of a load balancer has an extra label.
+            Some(target) => *target == host || host.prepend_label(b"dualstack").as_ref() == Some(target),
+            None => self.static_ipv4_addresses(&host).is_some_and(|probed| probed == addresses),
+        });
+        (!is_own).then(|| {
+            format!("the host `{}`, which is not known to have the record's addresses", format_value(text))
+        })
+    }
+
+    /// Returns the addresses in the A record of `host` in the zone being imported. Returns `None` if there is
+    /// no such record, or if it has a routing policy.
+    fn static_ipv4_addresses(&self, host: &Name) -> Option<BTreeSet<IpAddr>> {
+        let record =
+            self.address_records.get(host)?.iter().find(|record| record.peek_str("Type") == Some("A"))?;
+        let values = record.get("ResourceRecords").filter(|_| !super::has_routing_policy(record))?;
+        values.elements().iter().map(|value| value.peek_str("Value")?.parse().ok()).collect()
     }
 
     /// Converts a Route 53 `HealthCheckConfig` into an imported health check. Returns `None`, with a warning,
@@ -87,7 +135,7 @@ impl Route53Converter<'_> {
             }
             _ => {
                 let message = format!("unsupported health check type `{}`", format_value(kind));
-                diagnostics.push(config.warning(
+                diagnostics.push(config.reject(
                     message,
                     "the health check is not imported; add one that probes the nodes directly, or an \
                      `exec` health check that queries AWS",

@@ -6,18 +6,21 @@ mod cli53;
 mod geolocation;
 mod health;
 mod service;
+mod unchecked;
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
+use super::ledger::LedgerRules;
 use super::loader::ImportFileLoader;
 use super::model::ImportModel;
 use super::record_list::ImportedZoneBuilder;
+use super::summary::attribute_to_name;
 use super::value::{SourceContent, SourceValue};
-use super::{format_truncated_list, yaml};
+use super::yaml;
 use crate::diagnostic::{Diagnostic, has_errors};
-use crate::text::wording::format_value;
+use crate::text::wording::{format_count, format_value};
 use steerdns_core::dns::wire::name::Name;
 
 /// The keys of routing policies. A record that has one is one of several with its name and type.
@@ -34,17 +37,21 @@ const ROUTING_POLICY_KEYS: [&str; 7] = [
 const MAX_ALIASES_FOLLOWED: usize = 100_000;
 const MAX_ALIAS_DEPTH: usize = 8;
 
-/// The other record keys that are imported.
-const KNOWN_KEYS: [&str; 8] = [
-    "Name",
-    "Type",
-    "TTL",
-    "ResourceRecords",
-    "AliasTarget",
-    "SetIdentifier",
-    "HealthCheckId",
-    "TrafficPolicyInstanceId",
-];
+/// The parts of the AWS CLI's output that do not affect DNS responses.
+pub(super) const LEDGER_RULES: LedgerRules = LedgerRules {
+    irrelevant: &[
+        (
+            "*/SetIdentifier */AliasTarget/HostedZoneId */CallerReference */HealthCheckVersion */LinkedService",
+            "AWS identifiers",
+        ),
+        ("/MaxItems /Marker /ResponseMetadata", "API response metadata"),
+        (
+            "*/HealthCheckConfig/MeasureLatency */HealthCheckConfig/Regions */HealthCheckConfig/EnableSNI",
+            "settings of Amazon's health checkers",
+        ),
+    ],
+    unset_values: &[],
+};
 /// The keys that have integer values.
 const INTEGER_KEYS: [&str; 5] = ["TTL", "Weight", "Port", "RequestInterval", "FailureThreshold"];
 /// The TTL of a record that has none.
@@ -55,6 +62,22 @@ const DEFAULT_TTL_SECS: u32 = 300;
 pub(super) struct Route53References {
     pub(super) checks: Vec<SourceValue>,
     pub(super) cidr_blocks: Vec<SourceValue>,
+}
+
+impl Route53References {
+    /// Adds one warning for the health checks that no imported record uses. Such checks are common, because
+    /// AWS lists those of the whole account. Call this after all zones are converted.
+    pub(super) fn report_unused_checks(&self, diagnostics: &mut Vec<Diagnostic>) {
+        let is_unused = |check: &&SourceValue| !check.get("Id").is_some_and(SourceValue::is_read);
+        let unused: Vec<&SourceValue> = self.checks.iter().filter(is_unused).collect();
+        let Some(first) = unused.first() else { return };
+        unused.iter().for_each(|check| check.consume());
+        let message =
+            format!("skipped {} that no imported record uses", format_count(unused.len(), "health check"));
+        diagnostics.push(
+            first.warning(message, "unused health checks do not affect DNS responses").omitting(unused.len()),
+        );
+    }
 }
 
 /// Converts the records of one zone into services, using the health checks and CIDR blocks from all files.
@@ -97,6 +120,7 @@ pub(super) fn import_files(
         _ => std::slice::from_ref(root),
     });
     let roots: Vec<&SourceValue> = roots.collect();
+    roots.iter().for_each(|root| loader.ledger.track(root, &LEDGER_RULES));
     let collect_all =
         |list_keys| roots.iter().filter_map(|root| find_list(root, list_keys)).flatten().cloned().collect();
     let (references, mut model) = (
@@ -134,7 +158,7 @@ pub(super) fn import_files(
         };
         let Some(origin) = record_owner(soa) else {
             diagnostics.push(
-                soa.warning("the SOA record has a missing or invalid `Name`", "the zone is not imported"),
+                root.reject("the SOA record has a missing or invalid `Name`", "the zone is not imported"),
             );
             continue;
         };
@@ -145,6 +169,7 @@ pub(super) fn import_files(
     model.zones.extend(
         exports.iter().filter_map(|source| cli53::import_zone(source, &references, loader, diagnostics)),
     );
+    references.report_unused_checks(diagnostics);
     if model.zones.is_empty() && !has_errors(diagnostics) {
         diagnostics.push(
             Diagnostic::global_error("no record sets found in the input files")
@@ -213,6 +238,13 @@ fn alias_target(record: &SourceValue) -> Option<Name> {
     .ok()
 }
 
+/// Returns the `EvaluateTargetHealth` setting of a Route 53 alias record: whether the record is unhealthy when
+/// its target is. Returns `None` if the record does not have the setting.
+fn evaluates_target_health(record: &SourceValue) -> Option<bool> {
+    let alias = record.get("AliasTarget")?;
+    alias.get("EvaluateTargetHealth").map(|_| alias.is_enabled("EvaluateTargetHealth"))
+}
+
 /// Returns whether a Route 53 record has a routing policy, such as weighted, latency, failover or
 /// geolocation.
 fn has_routing_policy(record: &SourceValue) -> bool {
@@ -224,7 +256,7 @@ fn has_routing_policy(record: &SourceValue) -> bool {
 fn routing_policy_key(record: &SourceValue) -> Option<&'static str> {
     ROUTING_POLICY_KEYS
         .into_iter()
-        .find(|key| record.get(key).is_some_and(|value| value.as_str() != Some("false")))
+        .find(|key| record.get(key).is_some_and(|value| value.peek_text() != Some("false")))
 }
 
 /// Returns whether a Route 53 record is an A or AAAA, or a CNAME with a routing policy.
@@ -261,15 +293,25 @@ pub(super) fn add_record_sets(
     for record in records {
         let (Some(owner), Some(record_type)) = (record_owner(record), record.get_str("Type")) else {
             diagnostics
-                .push(record.warning("the record has a missing or invalid `Name` or `Type`", "not imported"));
+                .push(record.reject("the record has a missing or invalid `Name` or `Type`", "not imported"));
             continue;
         };
-        report_record_problems(record, &owner, record_type, diagnostics);
+        attribute_to_name(&owner, diagnostics, |diagnostics| {
+            report_record_problems(record, &owner, record_type, diagnostics)
+        });
+        // A record that has no multivalue policy may say so explicitly.
+        record
+            .get("MultiValueAnswer")
+            .into_iter()
+            .filter(|flag| flag.peek_text() == Some("false"))
+            .for_each(SourceValue::consume);
         if is_address_record(record) && owners.contains(&owner) {
             continue;
         }
         if let Some(target) = alias_target(record).filter(|_| record_type == "CNAME") {
-            // An alias has the data of its target record, so both names point to the same host.
+            // An alias has the data of its target record, so both names point to the same host. Without a routing
+            // policy, the health of the target makes no difference.
+            evaluates_target_health(record);
             zone.add_record(&owner, service::ALIAS_TTL_SECS, record_type, &target.to_string(), &record.span);
             continue;
         }
@@ -279,7 +321,7 @@ pub(super) fn add_record_sets(
              neither is supported for this record type"
             );
             diagnostics.push(
-                record.warning(message, "the record is not imported; add a static record to the zone file"),
+                record.reject(message, "the record is not imported; add a static record to the zone file"),
             );
             continue;
         }
@@ -294,16 +336,22 @@ pub(super) fn add_record_sets(
             );
         }
         if record_type == "NS" && owner == zone.origin {
-            diagnostics.push(record.warning(
-                format!("the NS records for `{owner}` point to the Route 53 nameservers"),
-                "replace the Route 53 nameservers with your own before you change the delegation",
-            ));
+            diagnostics.push(
+                record
+                    .warning(
+                        format!("the NS records for `{owner}` point to the Route 53 nameservers"),
+                        "replace the Route 53 nameservers with your own before you change the delegation",
+                    )
+                    .advisory(),
+            );
         }
     }
-    for service in
-        owners.into_iter().filter_map(|owner| converter.build_service(owner, diagnostics)).collect::<Vec<_>>()
-    {
-        zone.add_service(service, diagnostics);
+    for owner in owners {
+        let service =
+            attribute_to_name(owner, diagnostics, |diagnostics| converter.build_service(owner, diagnostics));
+        if let Some(service) = service {
+            zone.add_service(service, diagnostics);
+        }
     }
 }
 
@@ -329,10 +377,10 @@ fn report_record_problems(
              with `aws route53 get-traffic-policy`, and add an equivalent service manually",
             format_value(id)
         );
-        diagnostics.push(record.warning(message, hint));
+        diagnostics.push(record.warning(message, hint).omitting(1));
     } else if !has_data {
         diagnostics.push(
-            record.warning(format!("the {record_type} record for `{owner}` has no values"), "not imported"),
+            record.reject(format!("the {record_type} record for `{owner}` has no values"), "not imported"),
         );
     }
     if has_values && record.get("TTL").is_none() {
@@ -341,23 +389,17 @@ fn report_record_problems(
             "the record is imported with a default TTL; review the TTL in the generated files",
         ));
     }
-    if record.get("HealthCheckId").is_some()
-        && !has_routing_policy(record)
+    if !has_routing_policy(record)
         && record.get("AliasTarget").is_none()
+        && record.get_str("HealthCheckId").is_some()
     {
         let message =
             format!("the {record_type} record for `{owner}` has a health check, but no routing policy");
-        diagnostics
-            .push(record.warning(message, "as in Route 53, the record is served regardless of its health"));
-    }
-    let is_unknown = |key: &&str| !KNOWN_KEYS.contains(key) && !ROUTING_POLICY_KEYS.contains(key);
-    let unknown_keys: Vec<&str> =
-        record.entries().iter().map(|entry| &*entry.key).filter(is_unknown).collect();
-    if !unknown_keys.is_empty() {
-        diagnostics.push(record.warning(
-            format!("ignoring {} in the record for `{owner}`", format_truncated_list(unknown_keys)),
-            "the rest of the record is imported",
-        ));
+        diagnostics.push(
+            record
+                .warning(message, "as in Route 53, the record is served regardless of its health")
+                .advisory(),
+        );
     }
 }
 

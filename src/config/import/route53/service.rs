@@ -3,9 +3,10 @@
 use std::net::IpAddr;
 
 use super::geolocation::{parse_geolocation, parse_geoproximity, sort_and_add_fallbacks};
+use super::unchecked::{mark_unchecked, resolve_unchecked_nodes};
 use super::{
-    MAX_ALIAS_DEPTH, MAX_ALIASES_FOLLOWED, Route53Converter, alias_target, has_routing_policy,
-    routing_policy_key,
+    MAX_ALIAS_DEPTH, MAX_ALIASES_FOLLOWED, Route53Converter, alias_target, evaluates_target_health,
+    has_routing_policy, routing_policy_key,
 };
 use crate::diagnostic::Diagnostic;
 use crate::import::merge::SiteRouting;
@@ -39,7 +40,8 @@ impl Route53Converter<'_> {
             let records = self.find_records(owner, record_type);
             let Some(first) = records.first() else { continue };
             self.min_ttl_secs.set(None);
-            let SiteRouting { sites, rules } = self.convert_record_set(owner, &records, 0, diagnostics);
+            let SiteRouting { mut sites, rules } = self.convert_record_set(owner, &records, 0, diagnostics);
+            diagnostics.extend(resolve_unchecked_nodes(owner, &mut sites, &first.span));
             if sites.iter().all(|site| site.nodes.is_empty()) {
                 continue;
             }
@@ -96,7 +98,13 @@ impl Route53Converter<'_> {
                             .get("GeoLocation")
                             .and_then(|location| parse_geolocation(location, diagnostics)),
                     };
-                    let Some(clients) = clients else { continue };
+                    let Some(clients) = clients else {
+                        // The warning about the location covers the whole record.
+                        if record.get("CidrRoutingConfig").or_else(|| record.get("GeoLocation")).is_some() {
+                            record.consume();
+                        }
+                        continue;
+                    };
                     let mut record_routing = self.convert_record(owner, record, depth, diagnostics);
                     let id = record.get_str("SetIdentifier").unwrap_or_default();
                     record_routing
@@ -133,9 +141,11 @@ impl Route53Converter<'_> {
                 nodes: self.parse_record_nodes(record, diagnostics),
                 ..ImportedSite::default()
             };
+            mark_unchecked(&mut site);
             self.apply_health_check(record, &mut site, diagnostics);
             return SiteRouting::from_failover_order(vec![site]);
         };
+        let evaluates_health = evaluates_target_health(record);
         self.aliases_followed.set(self.aliases_followed.get() + 1);
         let is_followed = depth < MAX_ALIAS_DEPTH && self.aliases_followed.get() <= MAX_ALIASES_FOLLOWED;
         let target = alias_target(record).filter(|_| is_followed);
@@ -147,6 +157,10 @@ impl Route53Converter<'_> {
             if let Some(target) = target.filter(|target| !self.address_records.contains_key(target)) {
                 let nodes = vec![ImportedNode::from_hostname("1", target, alias.span.clone())];
                 let mut site = ImportedSite { nodes, ..ImportedSite::default() };
+                // AWS reports the health of its own resources, so steerdns must probe such a target.
+                if evaluates_health == Some(false) {
+                    mark_unchecked(&mut site);
+                }
                 self.apply_health_check(record, &mut site, diagnostics);
                 return SiteRouting::from_failover_order(vec![site]);
             }
@@ -156,10 +170,21 @@ impl Route53Converter<'_> {
                 format_value(name)
             );
             diagnostics
-                .push(alias.warning(message, "the alias is not imported; replace it with IP addresses"));
+                .push(alias.reject(message, "the alias is not imported; replace it with IP addresses"));
+            record.consume();
             return SiteRouting::default();
         }
         let mut routing = self.convert_record_set(owner, &target_records, depth + 1, diagnostics);
+        let is_checked = routing.sites.iter().any(|site| !site.probes.is_empty());
+        if evaluates_health == Some(false) && is_checked && has_routing_policy(record) {
+            let message = format!(
+                "an alias record for `{owner}` has `EvaluateTargetHealth` turned off, so Route 53 uses it even \
+                 if all of its targets are down"
+            );
+            diagnostics.push(
+                alias.warning(message, "steerdns fails over to the other records for this name instead"),
+            );
+        }
         if record.get("HealthCheckId").is_some() {
             routing.sites.iter_mut().for_each(|site| self.apply_health_check(record, site, diagnostics));
         }
@@ -208,7 +233,7 @@ impl Route53Converter<'_> {
         diagnostics: &mut Vec<Diagnostic>,
     ) -> SiteRouting {
         let mut merged = ImportedSite::default();
-        for (index, record) in records.iter().enumerate() {
+        for record in records {
             let record_routing = self.convert_record(owner, record, depth, diagnostics);
             let [site] = &record_routing.sites[..] else {
                 self.warn_nested_routing(owner, record, !record_routing.sites.is_empty(), diagnostics);
@@ -217,10 +242,11 @@ impl Route53Converter<'_> {
             let id = record.get_str("SetIdentifier").unwrap_or_default();
             let Some(weight) = record.get("Weight").map(|weight| weight.parse_number().unwrap_or(1)) else {
                 merged.max_answers = MAX_MULTIVALUE_ANSWERS;
+                record.get("MultiValueAnswer").into_iter().for_each(SourceValue::consume);
                 site.nodes.iter().for_each(|node| {
                     add_node(&mut merged.nodes, ImportedNode { name: id.into(), ..node.clone() })
                 });
-                self.merge_health_checks(owner, record, &mut merged, site, index == 0, diagnostics);
+                self.merge_health_checks(owner, record, &mut merged, site, diagnostics);
                 continue;
             };
             merged.max_answers = 1;
@@ -246,8 +272,7 @@ impl Route53Converter<'_> {
                     continue;
                 }
                 nodes => {
-                    let is_first = merged.nodes.iter().all(|node| node.target.is_some());
-                    self.merge_health_checks(owner, record, &mut merged, site, is_first, diagnostics);
+                    self.merge_health_checks(owner, record, &mut merged, site, diagnostics);
                     let override_state = nodes.first().and_then(|node| node.override_state.clone());
                     ImportedNode { override_state, ..merge_nodes(id, nodes.to_vec(), weight) }
                 }
@@ -260,24 +285,20 @@ impl Route53Converter<'_> {
     }
 
     /// Copies the health checks of `site`, the addresses of one Route 53 `record`, to the combined site
-    /// `merged` if the record `is_first`. Otherwise warns if they differ, because all nodes of a site share
-    /// the same checks.
+    /// `merged` if that has none yet. Otherwise warns if they differ, because all nodes of a site share the
+    /// same checks.
     fn merge_health_checks(
         &self,
         owner: &Name,
         record: &SourceValue,
         merged: &mut ImportedSite,
         site: &ImportedSite,
-        is_first: bool,
         diagnostics: &mut Vec<Diagnostic>,
     ) {
-        if is_first {
+        if merged.probes.is_empty() {
             merged.probes.clone_from(&site.probes);
-        } else if merged
-            .probes
-            .iter()
-            .map(|probe| &probe.check)
-            .ne(site.probes.iter().map(|probe| &probe.check))
+        } else if !site.probes.is_empty()
+            && merged.probes.iter().map(|probe| &probe.check).ne(site.probes.iter().map(|probe| &probe.check))
         {
             let message = format!("the records for `{owner}` have different health checks");
             diagnostics.push(record.warning(
@@ -298,7 +319,7 @@ impl Route53Converter<'_> {
     ) {
         if is_nested {
             let message = format!("`{owner}` has nested routing policies that cannot be converted");
-            diagnostics.push(record.warning(
+            diagnostics.push(record.reject(
                 message,
                 "this record is not imported, so only the other records for the same name are used; \
              add the missing routing rules manually",
@@ -313,18 +334,26 @@ impl Route53Converter<'_> {
         config: &SourceValue,
         diagnostics: &mut Vec<Diagnostic>,
     ) -> Option<ClientMatch> {
-        let location = config.get_str("LocationName").unwrap_or("*");
-        let blocks = self.cidr_blocks.iter().filter(|block| {
-            let collection = block.get_str("CollectionId").zip(config.get_str("CollectionId"));
-            block.get_str("LocationName") == Some(location) && collection.is_none_or(|(a, b)| a == b)
-        });
-        let prefixes: Vec<Prefix> =
-            blocks.filter_map(|block| Prefix::parse(block.get_str("CidrBlock")?)).collect();
+        let (location, collection) =
+            (config.get_str("LocationName").unwrap_or("*"), config.get_str("CollectionId"));
+        let mut prefixes = Vec::new();
+        for block in self.cidr_blocks.iter().filter(|block| block.peek_str("LocationName") == Some(location))
+        {
+            let is_in_collection = block.peek_str("CollectionId").zip(collection).is_none_or(|(a, b)| a == b);
+            // An invalid block stays unread, so that it is reported.
+            if let Some(prefix) =
+                block.peek_str("CidrBlock").and_then(Prefix::parse).filter(|_| is_in_collection)
+            {
+                prefixes.push(prefix);
+                let keys = ["CidrBlock", "LocationName", "CollectionId"];
+                keys.into_iter().filter_map(|key| block.get(key)).for_each(SourceValue::consume);
+            }
+        }
         if prefixes.is_empty() && location != "*" {
             let message =
                 format!("CIDR blocks for location `{}` not found in the input files", format_value(location));
             diagnostics
-                .push(config.warning(message, "also pass the output of `aws route53 list-cidr-blocks`"));
+                .push(config.reject(message, "also pass the output of `aws route53 list-cidr-blocks`"));
             return None;
         }
         Some(ClientMatch { prefixes, ..ClientMatch::default() })
@@ -351,7 +380,7 @@ impl Route53Converter<'_> {
                 add_node(&mut nodes, ImportedNode::from_hostname(name, target, value.span.clone()));
             } else {
                 diagnostics
-                    .push(value.warning(format!("invalid address `{}`", format_value(text)), "not imported"));
+                    .push(value.reject(format!("invalid address `{}`", format_value(text)), "not imported"));
             }
         }
         nodes
