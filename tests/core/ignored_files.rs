@@ -49,22 +49,6 @@ fn misnamed_file_is_not_silently_ignored() {
 }
 
 #[test]
-fn copy_of_a_zone_file_gets_a_note() {
-    for stem in [
-        "example.com - Copy",
-        "example.com (1)",
-        "example.com(2)",
-        "example.com copy",
-        "Copy of example.com",
-        "example.com-old",
-    ] {
-        config_with_file(&format!("{stem}.zone"), ZONE_HEADER)
-            .assert_diagnostic(Note, "appears to be a copy");
-    }
-    config_with_file("brand-new.example.zone", ZONE_HEADER).assert_no_diagnostics();
-}
-
-#[test]
 fn suggested_file_name_is_a_zone_that_clients_query() {
     let (v4, v6) = ("2.0.192.in-addr.arpa", "1.0.0.0.8.b.d.0.1.0.0.2.ip6.arpa");
     for (name, zone) in [

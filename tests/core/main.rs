@@ -38,7 +38,6 @@ mod drill;
 mod dynamic;
 mod eviction;
 mod explain_consistency;
-mod exported_zones;
 mod failback;
 mod family_down;
 mod fleet;

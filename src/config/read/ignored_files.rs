@@ -15,8 +15,6 @@ use crate::text::archives::ArchiveFormat;
 use crate::text::wording::{closest_match, format_and_more, format_value};
 use steerdns_core::dns::wire::name::Name;
 
-/// Words that people append to the name of a copied file, as in `example.com-old.zone`.
-const COPY_SUFFIXES: [&str; 6] = ["copy", "old", "new", "bak", "backup", "orig"];
 /// A zone file has one of these among its first tokens, including comments.
 const ZONE_FILE_KEYWORDS: [&str; 3] = ["SOA", INCLUDE, "$ORIGIN"];
 const INCLUDE: &str = "$INCLUDE";
@@ -58,21 +56,9 @@ pub(super) fn find_orphaned_toml_files(
 }
 
 /// Returns a note if no client would query the zone of the file `<stem>.zone`, because the file is named
-/// after a network, has an extra extension, or is a copy of another file.
+/// after a network or has an extra extension.
 pub(super) fn lint_zone_file_name(directory: &SpannedValue<PathBuf>, stem: &str) -> Option<Diagnostic> {
     let last = stem.rsplit('.').next()?;
-    let suffix = last.rsplit_once(['-', '_']).map(|(_, suffix)| suffix.to_ascii_lowercase());
-    let is_copy = stem.contains(|c: char| c.is_whitespace() || c == '(')
-        || suffix.is_some_and(|suffix| COPY_SUFFIXES.contains(&suffix.as_str()));
-    if is_copy {
-        let message = format!(
-            "`{}` defines a zone that will receive no queries, because the zone is named after the file and \
-             the file appears to be a copy",
-            format_path(directory, &format!("{stem}.zone"))
-        );
-        let hint = "move the file out of the zone directory, or name it exactly after its zone";
-        return Some(Diagnostic::note(directory.span.clone(), message).with_hint(hint));
-    }
     let has_invalid_tld = last.parse::<u8>().is_ok()
         || NON_TLD_EXTENSIONS.iter().any(|suffix| suffix.eq_ignore_ascii_case(last));
     let guess = ZoneGuess::from_file_name(stem)

@@ -26,7 +26,6 @@
 //! unused            unused checks and policies, unreachable clusters, duplicate addresses
 //! locations         coordinates that are at sea or swapped
 //! https_ports       HTTPS records of services that are checked over plain HTTP
-//! zone_digest       ZONEMD records of zones that are served with additional records
 //! ```
 
 use std::collections::HashSet;
@@ -79,7 +78,6 @@ mod secondaries;
 mod services;
 mod shares;
 mod unused;
-mod zone_digest;
 
 use self::policies::UniquePolicies;
 pub(crate) use parsed_config::{ParsedConfig, RawZone, ReferencedFiles};
@@ -169,7 +167,6 @@ pub(crate) fn validate_config(
     let dynamic = dynamic::resolve_dynamic_zones(&config, &inventory, &keys, &secondaries, diagnostics);
     replicas::check_dynamic_replication(&config, &secondaries, diagnostics);
     dnssec::check_signed_zones(&config, diagnostics);
-    diagnostics.extend(config.zones.iter().filter_map(zone_digest::lint_zone_digest));
     if has_errors(diagnostics) {
         return None;
     }

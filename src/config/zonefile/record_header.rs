@@ -109,27 +109,12 @@ pub(super) fn is_class_name(text: &str) -> bool {
 const SIGNING_TYPES: [u16; 6] =
     [rtype::SIG, rtype::NXT, rtype::RRSIG, rtype::NSEC, rtype::NSEC3, rtype::NSEC3PARAM];
 
-/// The words that export tools write in place of the class or type of an alias, each with a description and
-/// the `steerdns import` source that reads such a file.
-const EXPORTED_ALIASES: [(&str, &str, &str); 3] = [
-    ("AWS", "a Route 53 alias as exported by cli53", "route53"),
-    ("R53_ALIAS", "a Route 53 alias as exported by DNSControl", "dnscontrol"),
-    ("AZURE_ALIAS", "an Azure alias as exported by DNSControl", "dnscontrol"),
-];
-
 /// Parses `token` as a record type, rejecting meta types and the types that signing adds.
 fn parse_record_type(text: &str, token: ZoneToken) -> Result<u16, ZoneSyntaxError> {
     let raw = token.raw_text(text);
     let Some(rtype) = rdata::parse_rtype(raw) else {
         let error =
             ZoneSyntaxError::new(token.range(), format!("unknown record type `{}`", truncate_token(raw)));
-        if let Some((_, description, importer)) =
-            EXPORTED_ALIASES.iter().find(|(word, ..)| raw.eq_ignore_ascii_case(word))
-        {
-            let message = format!("`{raw}` marks {description}, which a zone file cannot express");
-            let hint = format!("run `steerdns import {importer}` to convert this file with its aliases");
-            return Err(ZoneSyntaxError::new(token.range(), message).with_hint(hint));
-        }
         if ["ALIAS", "ANAME"].iter().any(|other| raw.eq_ignore_ascii_case(other)) {
             let message = format!(
                 "`{}` records are not supported because steerdns does not resolve names in other zones",
