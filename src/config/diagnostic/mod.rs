@@ -1,12 +1,14 @@
 //! Diagnostics (errors, warnings and notes) about the configuration, each with a source location, a message
 //! and a hint.
 
+pub mod import_effect;
 mod redact;
 pub mod render;
 
 use std::ops::Range;
 use std::sync::Arc;
 
+use self::import_effect::ImportEffect;
 use crate::text::wording::redact_quoted_credentials;
 use steerdns_core::base::redact::redact_url_credentials;
 
@@ -60,6 +62,8 @@ pub struct Diagnostic {
     /// The path of an unusable file that another program generates (a GeoIP database, geofeed or RTT table).
     /// A running server keeps using that file's previous contents.
     pub external_file: Option<Arc<str>>,
+    /// How the summary of `steerdns import` counts this diagnostic.
+    pub import_effect: ImportEffect,
 }
 
 /// Returns whether any of the diagnostics is an error.
@@ -98,6 +102,7 @@ impl Diagnostic {
             hint: None,
             related: None,
             external_file: None,
+            import_effect: ImportEffect::default(),
         }
     }
 
