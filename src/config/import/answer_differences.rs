@@ -86,7 +86,7 @@ fn catch_all_sites(service: &ImportedService, rules: &[ImportedRule]) -> Vec<usi
 }
 
 /// Returns whether `address` is private (RFC 1918), unique local, loopback or link-local.
-fn is_private(address: &IpAddr) -> bool {
+pub(super) fn is_private(address: &IpAddr) -> bool {
     match address {
         IpAddr::V4(v4) => v4.is_private() || v4.is_loopback() || v4.is_link_local(),
         IpAddr::V6(v6) => v6.is_unique_local() || v6.is_loopback() || v6.is_unicast_link_local(),

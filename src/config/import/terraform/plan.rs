@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use serde_json::Value as Json;
 
-use super::state::{RawResourceInstance, is_ignored_attribute, json_elements};
+use super::state::{RawResourceInstance, json_elements};
 use super::zones::parse_owner;
 use crate::diagnostic::Diagnostic;
 use crate::import::global_warning;
@@ -34,8 +34,11 @@ const NAME_ATTRIBUTES: [&str; 5] = ["name", "record", "target", "content", "valu
 const NAME_LIST_ATTRIBUTES: [&str; 2] = ["records", "rrdatas"];
 /// Attributes that no provider computes. Inside `dynamic` blocks, they have no expression that shows they are
 /// set.
-const NEVER_COMPUTED_ATTRIBUTES: [&str; 8] =
-    ["name", "records", "rrdatas", "address", "target", "pool_ids", "ip_address", "external_endpoints"];
+const NEVER_COMPUTED_ATTRIBUTES: &str = "name dns_name records record rrdatas address target pool_ids ip_address \
+    external_endpoints vpc visibility alias origins subnet geo_mappings custom_header";
+/// Attributes whose values the import does not need.
+const UNNEEDED_ATTRIBUTES: &str = "id arn tags tags_all labels timeouts description comment project account_id \
+    resource_group_name created_on modified_on deletion_policy self_link creation_timestamp";
 /// The maximum number of references followed for one value. Modules pass them on, and each can name several
 /// more.
 const MAX_REFERENCES_FOLLOWED: usize = 1000;
@@ -60,9 +63,11 @@ pub(super) fn fill_unknown_values(
         }
         by_resource.entry(strip_index(&instance.address)).or_default().push(index);
     }
+    // Other resources, such as a zone's DNSSEC settings, reuse the zone's ID.
     let ids = instances
         .iter()
         .enumerate()
+        .filter(|(_, instance)| instance.resource_type == "aws_route53_zone")
         .filter_map(|(index, instance)| Some((instance.values["id"].as_str()?.to_owned(), index)));
     let ids: HashMap<String, usize> = ids.collect();
     let mut is_filled = false;
@@ -91,11 +96,15 @@ pub(super) fn fill_unknown_values(
              inferred from the references in the Terraform configuration",
             format_value(path)
         );
-        diagnostics.push(global_warning(message).with_hint(
-            "the inferred links may be wrong, because plans omit conditionals and \
+        diagnostics.push(
+            global_warning(message)
+                .with_hint(
+                    "the inferred links may be wrong, because plans omit conditionals and \
          function calls; review the generated files, or import the state after \
          `terraform apply`",
-        ));
+                )
+                .advisory(),
+        );
     }
 }
 
@@ -132,8 +141,9 @@ struct ReferenceResolver<'p> {
     /// The configuration of the root module.
     root: &'p Json,
     instances: &'p [RawResourceInstance],
-    /// Instance indexes by address without the final index, and by ID.
+    /// Instance indexes by address without the final index.
     by_resource: &'p HashMap<String, Vec<usize>>,
+    /// The instance indexes of Route 53 zones, by ID.
     ids: &'p HashMap<String, usize>,
 }
 
@@ -279,10 +289,12 @@ impl UnknownValueFiller<'_> {
                 }
                 continue;
             }
-            let is_configured = !expression.is_null() || NEVER_COMPUTED_ATTRIBUTES.contains(&&**key);
-            let should_report = is_configured
-                && (key == "name" || !is_ignored_attribute(key))
-                && !self.pending.contains(&path);
+            let is_listed = |list: &str| list.split_whitespace().any(|listed| listed == key);
+            let is_configured = !expression.is_null()
+                || is_listed(NEVER_COMPUTED_ATTRIBUTES)
+                || path.contains("routing_policy");
+            let should_report =
+                is_configured && !is_listed(UNNEEDED_ATTRIBUTES) && !self.pending.contains(&path);
             if !self.fill_attribute(key, value, expression) && should_report {
                 self.pending.push(path);
             }

@@ -25,7 +25,9 @@ pub(super) fn parse_node(
         node.or_else(|| Some(ImportedNode::from_hostname(name, parse_fqdn(raw)?, context.span.clone())));
     if node.is_none() {
         diagnostics.push(
-            context.warning(format!("invalid address or hostname `{}`", format_value(raw)), "not imported"),
+            context
+                .warning(format!("invalid address or hostname `{}`", format_value(raw)), "not imported")
+                .omitting(1),
         );
     }
     node
@@ -46,6 +48,24 @@ pub(super) fn build_site(
             .for_each(|node| add_node(&mut site.nodes, node));
     }
     site
+}
+
+/// Forces `nodes` (servers to send clients to) up, because the provider serves them whatever their health, for
+/// the given `reason`. Nodes that have another override or weight 0 are unchanged.
+pub(super) fn force_nodes_up(nodes: &mut [ImportedNode], reason: &str) {
+    for node in nodes.iter_mut().filter(|node| node.weight > 0 && node.override_state.is_none()) {
+        node.override_state = Some(("up", reason.into()));
+    }
+}
+
+/// Copies the first health check among `sites` (the address groups of one name) to those that have none, so
+/// that they are not probed on an unrelated default port.
+pub(super) fn share_health_check(sites: &mut [ImportedSite]) {
+    let Some(probes) = sites.iter().map(|site| &site.probes).find(|probes| !probes.is_empty()).cloned()
+    else {
+        return;
+    };
+    sites.iter_mut().filter(|site| site.probes.is_empty()).for_each(|site| site.probes.clone_from(&probes));
 }
 
 /// Merges weighted sites (imported groups of servers) into one that answers with a single address, chosen by
@@ -79,6 +99,8 @@ pub(super) fn merge_weighted_sites(
         }
         let is_only_node = site.nodes.len() == 1;
         for mut node in site.nodes {
+            // A node with weight 0 is drained later, which an `up` override would prevent.
+            node.override_state.take_if(|(state, _)| weight <= 0.0 && *state == "up");
             // A host name becomes its own cluster, with its pool's check.
             node.target = node.target.map(|target| HostnameTarget {
                 probes: target.probes.clone().or(Some(site.probes.clone())),

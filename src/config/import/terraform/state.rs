@@ -3,15 +3,14 @@
 //! Such a file is a single line of JSON and contains the secrets of other resources. Diagnostics therefore
 //! show a resource's address, never that line.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use serde_json::Value as Json;
 
-use super::plan;
+use super::{accounting, partial_plan, plan};
 use crate::diagnostic::{Diagnostic, SourceFile, SourceSpan};
-use crate::import::format_truncated_list;
 use crate::import::loader::ImportFileLoader;
 use crate::import::value::{SourceContent, SourceValue};
 use crate::text::wording::format_value;
@@ -20,9 +19,6 @@ use crate::zonefile::encoding;
 /// The hint on how to export a supported file.
 const EXPORT_HINT: &str = "export the state with `terraform show -json >state.json`, or a plan with `terraform show -json PLAN \
      >plan.json`";
-/// Attributes of any resource that do not affect answers.
-const IGNORED_ATTRIBUTES: &str = "id arn name tags tags_all timeouts description comment project account_id resource_group_name created_on \
-                        modified_on deletion_policy self_link creation_timestamp fqdn";
 
 /// One resource instance, with its values as JSON.
 pub(super) struct RawResourceInstance {
@@ -39,6 +35,8 @@ pub(super) struct RawResourceInstance {
 
 /// One resource instance.
 pub(super) struct TerraformResource {
+    /// The position among the resources of all files. Unlike the address, it is unique across files.
+    pub(super) index: usize,
     pub(super) address: String,
     /// The type, such as `aws_route53_record`.
     pub(super) resource_type: String,
@@ -76,11 +74,17 @@ impl TerraformState {
                     &instance.values,
                     &SourceSpan { range: 0..source.text.len(), source },
                 );
-                for id in ["id", "self_link"].into_iter().filter_map(|key| value.get_str(key)) {
-                    state.ids.entry(id.to_ascii_lowercase()).or_insert(state.resources.len());
-                }
                 let RawResourceInstance { address, resource_type, is_data, pending, .. } = instance;
-                state.resources.push(TerraformResource { address, resource_type, is_data, value, pending });
+                let index = state.resources.len();
+                for id in ["id", "self_link"].into_iter().filter_map(|key| value.peek_str(key)) {
+                    let found = state.ids.entry(id.to_ascii_lowercase()).or_insert(index);
+                    // A managed resource has more attributes than a data source with the same ID.
+                    if !is_data && state.resources.get(*found).is_some_and(|earlier| earlier.is_data) {
+                        *found = index;
+                    }
+                }
+                let resource = TerraformResource { index, address, resource_type, is_data, value, pending };
+                state.resources.push(resource);
             }
         }
         state
@@ -116,10 +120,9 @@ impl TerraformState {
                 "referenced resource `{}` not found in the input files",
                 format_value(id.rsplit('/').next().unwrap_or(id))
             );
-            diagnostics.push(referrer.warning(
-                message,
-                format!("{consequence}; also pass the state file that contains the referenced resource"),
-            ));
+            let hint =
+                format!("{consequence}; also pass the state file that contains the referenced resource");
+            diagnostics.push(referrer.warning(message, hint).omitting(1));
         }
         found
     }
@@ -130,7 +133,7 @@ impl TerraformState {
 pub(super) fn is_set(value: &SourceValue) -> bool {
     match &value.content {
         SourceContent::Null => false,
-        SourceContent::Scalar(text) => !["", "false", "0", "0.0", "none"].contains(&text.as_str()),
+        SourceContent::Scalar(text) => !accounting::UNSET_VALUES.contains(&text.as_str()),
         SourceContent::List(elements) => elements.iter().any(is_set),
         SourceContent::Table(entries) => entries.iter().any(|entry| is_set(&entry.value)),
     }
@@ -154,28 +157,11 @@ pub(super) fn string_list_attr<'v>(value: &'v SourceValue, key: &str) -> Vec<&'v
     value.get(key).map(SourceValue::string_elements).unwrap_or_default()
 }
 
-/// Returns whether the Terraform attribute `key` is known not to affect DNS answers, so that the import can
-/// drop it without a warning.
-pub(super) fn is_ignored_attribute(key: &str) -> bool {
-    IGNORED_ATTRIBUTES.split(' ').any(|known_key| known_key == key)
-}
-
-/// Warns that the attributes of a Terraform resource or block are not imported if they are set but not in the
-/// space-separated list `known`.
-pub(super) fn warn_unsupported_attributes(
-    value: &SourceValue,
-    known: &str,
-    diagnostics: &mut Vec<Diagnostic>,
-) {
-    let is_known =
-        |key: &str| is_ignored_attribute(key) || known.split_whitespace().any(|known_key| known_key == key);
-    let unsupported = value.entries().iter().filter(|entry| !is_known(&entry.key) && is_set(&entry.value));
-    let unsupported: Vec<&str> = unsupported.map(|entry| &*entry.key).collect();
-    if !unsupported.is_empty() {
-        let message = format!("cannot import {}", format_truncated_list(unsupported));
-        diagnostics
-            .push(value.warning(message, "the rest of the resource is imported; see docs/migration.md"));
-    }
+/// Marks the attributes of a Terraform resource or block that are named in the space-separated `keys` as
+/// accounted for, so that they are not reported. Use this if the provider ignores them in this context, or if
+/// a warning already covers them.
+pub(super) fn consume_attrs(value: &SourceValue, keys: &str) {
+    keys.split_whitespace().filter_map(|key| value.get(key)).for_each(SourceValue::consume);
 }
 
 /// Loads the resource instances of one Terraform state or plan file in JSON format.
@@ -205,15 +191,15 @@ fn load_instances(
         _ => reject(&format!("is not valid JSON: {error}")),
     })?;
     let mut found = Vec::new();
-    if let Some(planned) = root.get("planned_values") {
+    if root["errored"] == true {
+        let message = format!("plan `{}` is incomplete, because planning failed", format_value(&path));
+        return Err(Diagnostic::global_error(message)
+            .with_hint("fix the errors that `terraform plan` reports, or import the state instead"));
+    } else if let Some(planned) = root.get("planned_values") {
         collect_module_instances(&planned["root_module"], &mut found);
-        // Data sources that were read during planning are in the prior state.
         let mut prior = Vec::new();
         collect_module_instances(&root["prior_state"]["values"]["root_module"], &mut prior);
-        let planned: HashSet<String> = found.iter().map(|instance| instance.address.clone()).collect();
-        found.extend(
-            prior.into_iter().filter(|instance| instance.is_data && !planned.contains(&instance.address)),
-        );
+        partial_plan::add_unplanned_resources(&mut found, prior, &root, &source.path, diagnostics);
         plan::fill_unknown_values(&mut found, &root, &source.path, diagnostics);
     } else if root.get("format_version").is_some() {
         collect_module_instances(&root["values"]["root_module"], &mut found);
@@ -221,9 +207,12 @@ fn load_instances(
         json_elements(&root["resources"])
             .iter()
             .for_each(|resource| collect_tfstate_instances(resource, &mut found));
+    } else if root.get("encrypted_data").is_some() {
+        return Err(reject("is an encrypted OpenTofu state"));
     } else {
         return Err(reject("is not a state or plan from Terraform 0.12 or later"));
     }
+    accounting::warn_unknown_format_keys(&root, &source.path, diagnostics);
     Ok(found)
 }
 

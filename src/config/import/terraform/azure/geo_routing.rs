@@ -6,7 +6,9 @@ use crate::diagnostic::Diagnostic;
 use crate::import::merge::SiteRouting;
 use crate::import::model::ImportedRule;
 use crate::import::terraform::regions;
-use crate::import::terraform::state::{nested_blocks, string_attr, string_list_attr};
+use crate::import::terraform::state::{
+    TerraformState, consume_attrs, nested_blocks, string_attr, string_list_attr,
+};
 use crate::import::value::SourceValue;
 use crate::text::wording::format_value;
 use steerdns_core::steering::rules::ClientMatch;
@@ -24,7 +26,7 @@ pub(super) fn convert_geographic_routing(
         // Subdivisions, countries, the Middle East, continents, all clients.
         let mut ranks: [Option<ClientMatch>; 5] = Default::default();
         if string_list_attr(endpoint, "geo_mappings").is_empty() {
-            diagnostics.push(endpoint.warning(
+            diagnostics.push(endpoint.reject(
                 "the endpoint has no `geo_mappings`",
                 "the endpoint is not imported; Traffic Manager does not serve it either",
             ));
@@ -44,10 +46,14 @@ pub(super) fn convert_geographic_routing(
             } else if let Some(subdivision) = Subdivision::parse(code) {
                 ranks[0].get_or_insert_default().subdivisions.push(subdivision);
             } else {
-                diagnostics.push(endpoint.warning(
-                    format!("unknown location `{}`", format_value(code)),
-                    "the location is not imported because it matches no clients",
-                ));
+                diagnostics.push(
+                    endpoint
+                        .warning(
+                            format!("unknown location `{}`", format_value(code)),
+                            "the location is not imported because it matches no clients",
+                        )
+                        .omitting(1),
+                );
             }
         }
         let client_matches =
@@ -58,6 +64,53 @@ pub(super) fn convert_geographic_routing(
     let mut combined = SiteRouting::default();
     ranked.into_iter().for_each(|(_, routing)| combined.append_rules(routing));
     combined
+}
+
+/// Combines the `endpoints` of an Azure Traffic Manager profile with performance routing into a rule that sends
+/// each client to the nearest one. `state` has the regions of the resources that endpoints point to.
+pub(super) fn convert_performance_routing(
+    endpoints: Vec<(&SourceValue, SiteRouting)>,
+    state: &TerraformState,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> SiteRouting {
+    let has_choice = endpoints.len() > 1;
+    let (mut routings, mut locations) = (Vec::new(), Vec::new());
+    for (endpoint, mut routing) in endpoints {
+        if !routing.is_client_independent() {
+            diagnostics.push(endpoint.reject(
+                "cannot convert the endpoint's nested profile, because both the nested profile and its parent \
+                 route by client location or network",
+                "the endpoint is not imported; add rules for it manually",
+            ));
+            continue;
+        }
+        let target = string_attr(endpoint, "target_resource_id").and_then(|id| state.find_by_id(id));
+        let region =
+            string_attr(endpoint, "endpoint_location").or_else(|| string_attr(&target?.value, "location"));
+        let location = region.and_then(regions::region_location);
+        if let [site] = &mut routing.sites[..] {
+            site.location = location.or(site.location);
+        } else {
+            routing.sites.iter_mut().for_each(|site| site.location = site.location.or(location));
+        }
+        if has_choice && routing.sites.len() > 1 {
+            diagnostics.push(endpoint.warning(
+                "Traffic Manager fails over within the endpoint's nested profile first, but steerdns may fail \
+                 over to another endpoint first",
+                "to keep clients within the nested profile's clusters, add a rule for their locations",
+            ));
+        }
+        if location.is_some() && locations.contains(&location) {
+            diagnostics.push(endpoint.warning(
+                "Traffic Manager splits traffic between the endpoints in one region, but steerdns routes \
+                 each client to the nearest cluster",
+                "to split the traffic, move the nodes of that region into one cluster",
+            ));
+        }
+        locations.push(location);
+        routings.push(routing);
+    }
+    SiteRouting::from_nearest(routings)
 }
 
 /// Combines the `endpoints` of an Azure Traffic Manager profile with subnet routing into rules by client
@@ -76,7 +129,7 @@ pub(super) fn convert_subnet_routing(
             Some(parsed) => combined.append_rules(
                 routing.restrict_to(&ClientMatch { prefixes: parsed.concat(), ..ClientMatch::default() }),
             ),
-            None => diagnostics.push(endpoint.warning(
+            None => diagnostics.push(endpoint.reject(
                 "the endpoint has a `subnet` that is not a valid address range",
                 "the endpoint is not imported",
             )),
@@ -101,6 +154,7 @@ fn subnet_to_prefixes(subnet: &SourceValue) -> Option<Vec<Prefix>> {
             subnet.get_number("scope").filter(is_valid_scope).unwrap_or(address_bits).min(address_bits),
         )]);
     };
+    consume_attrs(subnet, "scope");
     let number = |address: IpAddr| match address {
         IpAddr::V4(v4) => u128::from(v4.to_bits()),
         IpAddr::V6(v6) => v6.to_bits(),

@@ -4,16 +4,14 @@ mod geo_routing;
 mod traffic_manager;
 
 pub(super) use self::traffic_manager::TrafficManagers;
-use super::state::{
-    TerraformState, nested_blocks, string_attr, string_list_attr, warn_unsupported_attributes,
-};
+use super::state::{TerraformState, nested_blocks, string_attr, string_list_attr};
 use super::zones::RecordInZone;
 use crate::diagnostic::Diagnostic;
 use crate::import::value::SourceValue;
 use crate::import::zonefile;
 use crate::zonefile::normalize::quote_character_string;
 
-pub(super) const RECORD_TYPES: [&str; 9] = [
+pub(super) const RECORD_TYPES: [&str; 16] = [
     "azurerm_dns_a_record",
     "azurerm_dns_aaaa_record",
     "azurerm_dns_caa_record",
@@ -23,6 +21,13 @@ pub(super) const RECORD_TYPES: [&str; 9] = [
     "azurerm_dns_ptr_record",
     "azurerm_dns_srv_record",
     "azurerm_dns_txt_record",
+    "azurerm_private_dns_a_record",
+    "azurerm_private_dns_aaaa_record",
+    "azurerm_private_dns_cname_record",
+    "azurerm_private_dns_mx_record",
+    "azurerm_private_dns_ptr_record",
+    "azurerm_private_dns_srv_record",
+    "azurerm_private_dns_txt_record",
 ];
 pub(super) const PROFILE_TYPES: [&str; 1] = ["azurerm_traffic_manager_profile"];
 /// The endpoint resource types. Before version 3 of the provider, the last one covered all endpoints.
@@ -44,10 +49,11 @@ pub(super) fn import_record_set(
 ) {
     let RecordInZone { resource, owner, zone } = record;
     let value = &resource.value;
-    warn_unsupported_attributes(value, "zone_name ttl record records target_resource_id", diagnostics);
+    let ttl_secs = value.get_number("ttl").unwrap_or(3600);
     let record_type = resource
         .resource_type
         .trim_start_matches("azurerm_dns_")
+        .trim_start_matches("azurerm_private_dns_")
         .trim_end_matches("_record")
         .to_ascii_uppercase();
     let mut rdatas = format_rdatas(&record_type, value);
@@ -67,7 +73,7 @@ pub(super) fn import_record_set(
         );
     }
     if rdatas.is_empty() && resource.pending.is_empty() {
-        diagnostics.push(value.warning(
+        diagnostics.push(value.reject(
             format!("the {record_type} record for `{owner}` has no data in the input files"),
             "not imported",
         ));
@@ -76,13 +82,7 @@ pub(super) fn import_record_set(
         if record_type != "CNAME"
             || !traffic_managers.try_add_service(zone, &owner, &data, value, diagnostics)
         {
-            zone.add_record(
-                &owner,
-                value.get_number("ttl").unwrap_or(3600),
-                &record_type,
-                &data,
-                &value.span,
-            );
+            zone.add_record(&owner, ttl_secs, &record_type, &data, &value.span);
         }
     }
 }

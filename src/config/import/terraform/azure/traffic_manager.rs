@@ -3,19 +3,18 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use super::geo_routing::{convert_geographic_routing, convert_subnet_routing};
+use super::geo_routing::{convert_geographic_routing, convert_performance_routing, convert_subnet_routing};
 use super::{ENDPOINT_TYPES, PROFILE_TYPES};
 use crate::diagnostic::Diagnostic;
 use crate::import::http_checks;
 use crate::import::merge::SiteRouting;
 use crate::import::model::{ImportedProbe, ImportedService, ImportedSite, add_node};
 use crate::import::record_list::ImportedZoneBuilder;
+use crate::import::terraform::pools;
 use crate::import::terraform::state::{
-    TerraformResource, TerraformState, nested_blocks, string_attr, string_list_attr,
-    warn_unsupported_attributes,
+    TerraformResource, TerraformState, consume_attrs, nested_blocks, string_attr, string_list_attr,
 };
 use crate::import::terraform::zones::{TerraformZones, parse_fqdn};
-use crate::import::terraform::{pools, regions};
 use crate::import::value::SourceValue;
 use crate::text::wording::format_value;
 use steerdns_core::dns::wire::name::Name;
@@ -27,22 +26,20 @@ const TRAFFIC_MANAGER_DOMAIN: &str = "trafficmanager.net";
 const MAX_PROFILES_FOLLOWED: usize = 1000;
 const MAX_PROFILE_DEPTH: usize = 10;
 
-/// Attributes that are imported, or that do not affect answers.
-const PROFILE_ATTRIBUTES: &str =
-    "traffic_routing_method dns_config monitor_config max_return profile_status traffic_view_enabled";
-const ENDPOINT_ATTRIBUTES: &str = "profile_id profile_name type target target_resource_id weight priority enabled endpoint_status \
-    endpoint_monitor_status endpoint_location geo_mappings subnet custom_header always_serve_enabled minimum_child_endpoints \
-    min_child_endpoints";
+/// Endpoint attributes that Traffic Manager itself ignores unless the routing method or endpoint type uses
+/// them, and those that repeat another attribute.
+const CONDITIONAL_ENDPOINT_ATTRIBUTES: &str = "weight priority endpoint_location minimum_child_endpoints \
+    min_child_endpoints type profile_name target target_resource_id";
 
 /// The Traffic Manager profiles from all files.
 pub(in crate::import::terraform) struct TrafficManagers<'s> {
     state: &'s TerraformState,
     /// The profiles by DNS name, in lowercase and without the trailing dot.
     by_name: HashMap<String, &'s TerraformResource>,
-    /// The endpoints of each profile, by the profile's resource address.
-    endpoints: HashMap<&'s str, Vec<&'s TerraformResource>>,
-    /// The resource addresses of the profiles that a service uses.
-    used: BTreeSet<&'s str>,
+    /// The endpoints of each profile, by the profile's resource index. `None` is for missing profiles.
+    endpoints: HashMap<Option<usize>, Vec<&'s TerraformResource>>,
+    /// The resource indexes of the profiles that a service uses.
+    used: BTreeSet<usize>,
     profiles_followed: usize,
 }
 
@@ -60,7 +57,7 @@ impl<'s> TrafficManagers<'s> {
             .managed_resources(&PROFILE_TYPES)
             .filter_map(|profile| Some((profile_fqdn(profile)?, profile)))
             .collect();
-        let mut endpoints: HashMap<&str, Vec<&TerraformResource>> = HashMap::new();
+        let mut endpoints: HashMap<Option<usize>, Vec<&TerraformResource>> = HashMap::new();
         for endpoint in state.managed_resources(&ENDPOINT_TYPES) {
             let is_named = |profile: &&TerraformResource| {
                 string_attr(&profile.value, "name") == string_attr(&endpoint.value, "profile_name")
@@ -69,7 +66,7 @@ impl<'s> TrafficManagers<'s> {
             };
             let profile = string_attr(&endpoint.value, "profile_id").and_then(|id| state.find_by_id(id));
             let profile = profile.or_else(|| state.managed_resources(&PROFILE_TYPES).find(is_named));
-            endpoints.entry(profile.map_or("", |profile| &profile.address)).or_default().push(endpoint);
+            endpoints.entry(profile.map(|profile| profile.index)).or_default().push(endpoint);
         }
         TrafficManagers { state, by_name, endpoints, used: BTreeSet::new(), profiles_followed: 0 }
     }
@@ -115,12 +112,12 @@ impl<'s> TrafficManagers<'s> {
     /// `default_zone` or else in `trafficmanager.net`.
     pub(in crate::import::terraform) fn add_unreferenced_profiles(
         mut self,
-        zones: &mut TerraformZones<'_>,
+        zones: &mut TerraformZones,
         default_zone: Option<&Name>,
         diagnostics: &mut Vec<Diagnostic>,
     ) {
-        for endpoint in self.endpoints.get("").into_iter().flatten() {
-            diagnostics.push(endpoint.value.warning(
+        for endpoint in self.endpoints.get(&None).into_iter().flatten() {
+            diagnostics.push(endpoint.value.reject(
                 "the endpoint's profile was not found in the input files",
                 "the endpoint is not imported; also pass the state file that contains the profile",
             ));
@@ -129,12 +126,12 @@ impl<'s> TrafficManagers<'s> {
         let nested = state
             .managed_resources(&ENDPOINT_TYPES)
             .filter_map(|endpoint| self.nested_profile(&endpoint.value));
-        let nested: BTreeSet<&str> = nested.map(|child| &*child.address).collect();
+        let nested: BTreeSet<usize> = nested.map(|child| child.index).collect();
         // Parents come first, so that their children are marked as used.
         let (children, parents): (Vec<_>, Vec<_>) =
-            state.managed_resources(&PROFILE_TYPES).partition(|profile| nested.contains(&*profile.address));
+            state.managed_resources(&PROFILE_TYPES).partition(|profile| nested.contains(&profile.index));
         for profile in parents.into_iter().chain(children) {
-            if self.used.contains(&*profile.address) {
+            if self.used.contains(&profile.index) {
                 continue;
             }
             let (value, name) = (&profile.value, profile_fqdn(profile).unwrap_or_default());
@@ -146,7 +143,7 @@ impl<'s> TrafficManagers<'s> {
             .ok();
             let Some((origin, owner)) = origin.zip(owner).filter(|_| !name.is_empty()) else {
                 diagnostics.push(
-                    value.warning("the profile has a missing or invalid `relative_name`", "not imported"),
+                    value.reject("the profile has a missing or invalid `relative_name`", "not imported"),
                 );
                 continue;
             };
@@ -186,11 +183,14 @@ impl<'s> TrafficManagers<'s> {
         diagnostics: &mut Vec<Diagnostic>,
     ) -> SiteRouting {
         let value = &profile.value;
-        self.used.insert(&profile.address);
+        self.used.insert(profile.index);
         self.profiles_followed += 1;
-        warn_unsupported_attributes(value, PROFILE_ATTRIBUTES, diagnostics);
+        let mut endpoints = self.endpoints.get(&Some(profile.index)).cloned().unwrap_or_default();
+        // Only the outermost profile's TTL applies, and only the MultiValue method uses `max_return`.
+        nested_blocks(value, "dns_config").iter().for_each(|dns_config| consume_attrs(dns_config, "ttl"));
+        consume_attrs(value, "max_return");
         if depth > MAX_PROFILE_DEPTH || self.profiles_followed > MAX_PROFILES_FOLLOWED {
-            diagnostics.push(value.warning(
+            diagnostics.push(value.reject(
                 "profile references are circular or nested too deeply",
                 "the innermost profile is not imported",
             ));
@@ -198,14 +198,14 @@ impl<'s> TrafficManagers<'s> {
         }
         if string_attr(value, "profile_status").is_some_and(|status| status.eq_ignore_ascii_case("disabled"))
         {
-            diagnostics.push(value.warning(
+            endpoints.iter().for_each(|endpoint| endpoint.value.consume());
+            diagnostics.push(value.reject(
                 "the profile is disabled",
                 "the profile is not imported; Traffic Manager does not serve it either",
             ));
             return SiteRouting::default();
         }
         let method = string_attr(value, "traffic_routing_method").unwrap_or_default();
-        let mut endpoints = self.endpoints.get(&*profile.address).cloned().unwrap_or_default();
         endpoints.sort_by_key(|endpoint| {
             endpoint.value.get_number::<u32>("priority").filter(|priority| *priority > 0).unwrap_or(u32::MAX)
         });
@@ -214,6 +214,12 @@ impl<'s> TrafficManagers<'s> {
             let routing = self.convert_endpoint(endpoint, value, depth, diagnostics);
             routings.extend((!routing.sites.is_empty()).then_some((&endpoint.value, routing)));
         }
+        // Nested profiles have their own health checks, so a profile without other endpoints probes nothing.
+        let monitor = value.get("monitor_config");
+        monitor
+            .into_iter()
+            .filter(|monitor| !monitor.any_scalar(&SourceValue::is_read))
+            .for_each(SourceValue::consume);
         let mut combined = SiteRouting::default();
         match method {
             "Priority" => {
@@ -233,26 +239,7 @@ impl<'s> TrafficManagers<'s> {
                 }
                 routings.into_iter().for_each(|(_, routing)| combined.append_fallback(routing));
             }
-            "Performance" => {
-                let located = routings.into_iter().filter_map(|(endpoint, mut routing)| {
-                    let target =
-                        string_attr(endpoint, "target_resource_id").and_then(|id| self.state.find_by_id(id));
-                    let region = string_attr(endpoint, "endpoint_location")
-                        .or_else(|| string_attr(&target?.value, "location"));
-                    routing.sites.iter_mut().for_each(|site| {
-                        site.location = region.and_then(regions::region_location).or(site.location)
-                    });
-                    if !routing.is_client_independent() {
-                        diagnostics.push(endpoint.warning(
-                            "cannot convert the endpoint's nested profile, because both the nested \
-         profile and its parent route by client location or network",
-                            "the endpoint is not imported; add rules for it manually",
-                        ));
-                    }
-                    routing.is_client_independent().then_some(routing)
-                });
-                combined = SiteRouting::from_nearest(located.collect());
-            }
+            "Performance" => combined = convert_performance_routing(routings, self.state, diagnostics),
             "Weighted" | "MultiValue" => {
                 let sites = routings.into_iter().map(|(endpoint, mut routing)| {
                     if routing.sites.len() > 1 {
@@ -277,7 +264,7 @@ impl<'s> TrafficManagers<'s> {
             "Geographic" => combined = convert_geographic_routing(routings, diagnostics),
             "Subnet" => combined = convert_subnet_routing(routings, diagnostics),
             _ => diagnostics.push(
-                value.warning(format!("unknown routing method `{}`", format_value(method)), "not imported"),
+                value.reject(format!("unknown routing method `{}`", format_value(method)), "not imported"),
             ),
         }
         combined
@@ -294,9 +281,9 @@ impl<'s> TrafficManagers<'s> {
         diagnostics: &mut Vec<Diagnostic>,
     ) -> SiteRouting {
         let (value, name) = (&endpoint.value, string_attr(&endpoint.value, "name").unwrap_or_default());
-        warn_unsupported_attributes(value, ENDPOINT_ATTRIBUTES, diagnostics);
+        consume_attrs(value, CONDITIONAL_ENDPOINT_ATTRIBUTES);
         if matches!(string_attr(value, "enabled endpoint_status"), Some("false" | "Disabled")) {
-            diagnostics.push(value.warning(
+            diagnostics.push(value.reject(
                 format!("endpoint `{}` is disabled", format_value(name)),
                 "the endpoint is not imported; Traffic Manager does not serve it either",
             ));
@@ -330,7 +317,7 @@ impl<'s> TrafficManagers<'s> {
         let Some(target) = target else {
             let message =
                 format!("endpoint `{}` has no address or hostname in the input files", format_value(name));
-            diagnostics.push(value.warning(
+            diagnostics.push(value.reject(
                 message,
                 "the endpoint is not imported; import the state after `terraform apply`, or add the \
                  cluster manually",
@@ -347,9 +334,7 @@ impl<'s> TrafficManagers<'s> {
                 .map(|monitor| convert_monitor(monitor, value, diagnostics)),
         );
         if value.is_enabled("always_serve_enabled") {
-            site.nodes.iter_mut().for_each(|node| {
-                node.override_state = Some(("up", "`always_serve_enabled` was set in Traffic Manager".into()))
-            });
+            pools::force_nodes_up(&mut site.nodes, "`always_serve_enabled` was set in Traffic Manager");
         }
         SiteRouting::from_failover_order(vec![site])
     }
@@ -364,7 +349,11 @@ fn convert_monitor(
 ) -> ImportedProbe {
     let protocol = string_attr(monitor, "protocol").unwrap_or_default().to_ascii_uppercase();
     let mut kind = match &*protocol {
-        "TCP" => CheckKind::Tcp,
+        "TCP" => {
+            consume_attrs(monitor, "path expected_status_code_ranges custom_header");
+            consume_attrs(endpoint, "custom_header");
+            CheckKind::Tcp
+        }
         _ => http_checks::build_http_check(
             protocol == "HTTPS",
             None,

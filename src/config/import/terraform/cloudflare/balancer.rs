@@ -5,7 +5,7 @@ use crate::diagnostic::Diagnostic;
 use crate::import::format_truncated_list;
 use crate::import::model::{ImportedRule, ImportedService, ImportedSite};
 use crate::import::terraform::state::{
-    TerraformState, is_set, nested_blocks, string_attr, string_list_attr, warn_unsupported_attributes,
+    TerraformResource, TerraformState, consume_attrs, is_set, nested_blocks, string_attr, string_list_attr,
 };
 use crate::import::terraform::{pools, regions};
 use crate::import::value::SourceValue;
@@ -15,17 +15,14 @@ use steerdns_core::steering::rules::ClientMatch;
 use steerdns_core::topology::geo::countries;
 use steerdns_core::topology::geo::location::Country;
 
-/// Attributes that are imported, or that do not affect answers. Session attributes matter only with
-/// `session_affinity`, which gets a warning.
-const BALANCER_ATTRIBUTES: &str = "zone_id zone_name ttl proxied enabled steering_policy default_pool_ids default_pools fallback_pool_id \
-    fallback_pool region_pools country_pools random_steering location_strategy session_affinity_attributes session_affinity_ttl networks";
-
 /// The pools of one load balancer. Each becomes a site of its service.
 struct BalancerPools<'a> {
     state: &'a TerraformState,
     balancer: &'a SourceValue,
     ids: Vec<&'a str>,
     sites: Vec<ImportedSite>,
+    /// The indexes of the sites whose pools have no monitor.
+    unmonitored: Vec<usize>,
 }
 
 impl<'a> BalancerPools<'a> {
@@ -41,12 +38,35 @@ impl<'a> BalancerPools<'a> {
                     diagnostics,
                 )?;
                 self.ids.push(id);
+                if !has_monitor(pool) {
+                    self.unmonitored.push(self.sites.len());
+                }
                 self.sites.push(pool::convert_pool(&pool.value, self.state, diagnostics));
                 Some(self.sites.len() - 1)
             })
         };
         ids.iter().filter_map(site).collect()
     }
+
+    /// Forces the nodes of the Cloudflare pools without a monitor up, because Cloudflare treats those pools as
+    /// healthy. Does nothing if no pool has a monitor, so that all of them get the default health check.
+    fn force_unmonitored_pools_up(&mut self) {
+        if self.unmonitored.len() == self.sites.len() {
+            return;
+        }
+        for index in &self.unmonitored {
+            pools::force_nodes_up(&mut self.sites[*index].nodes, "the pool had no monitor in Cloudflare");
+        }
+        pools::share_health_check(&mut self.sites);
+    }
+}
+
+/// Returns whether a Cloudflare load balancer `pool` is health-checked, even if a plan does not know by which
+/// monitor.
+fn has_monitor(pool: &TerraformResource) -> bool {
+    ["monitor", "monitor_group"].into_iter().any(|key| {
+        pool.value.get(key).is_some_and(is_set) || pool.pending.iter().any(|pending| pending == key)
+    })
 }
 
 /// Converts a Cloudflare load balancer into a service (steered name) at `owner`. Returns `None`, with a
@@ -58,14 +78,14 @@ pub(super) fn build_service(
     diagnostics: &mut Vec<Diagnostic>,
 ) -> Option<ImportedService> {
     if string_attr(balancer, "enabled") == Some("false") {
-        diagnostics.push(balancer.warning(
+        diagnostics.push(balancer.reject(
             format!("the load balancer for `{owner}` is disabled"),
             "the load balancer is not imported; Cloudflare does not serve it either",
         ));
         return None;
     }
-    warn_unsupported_attributes(balancer, BALANCER_ATTRIBUTES, diagnostics);
-    let mut pools = BalancerPools { state, balancer, ids: Vec::new(), sites: Vec::new() };
+    let mut pools =
+        BalancerPools { state, balancer, ids: Vec::new(), sites: Vec::new(), unmonitored: Vec::new() };
     let mut default_sites = pools.find_or_add_sites(
         &[string_list_attr(balancer, "default_pool_ids"), string_list_attr(balancer, "default_pools")]
             .concat(),
@@ -78,6 +98,7 @@ pub(super) fn build_service(
     let mut rules =
         if policy == "geo" { build_geo_rules(&mut pools, &default_sites, diagnostics) } else { Vec::new() };
     if has_geo_pools && policy != "geo" {
+        consume_attrs(balancer, "region_pools country_pools");
         let message = format!(
             "`region_pools` and `country_pools` are not imported, because `steering_policy` is `{}`",
             format_value(policy)
@@ -85,7 +106,7 @@ pub(super) fn build_service(
         diagnostics.push(balancer.warning(
             message,
             "all clients are routed to the default pools; add rules to route some clients to other pools",
-        ));
+        ).omitting(1));
     }
     if !["off", "geo", "proximity", "random"].contains(&policy) {
         let outcome = if policy == "dynamic_latency" {
@@ -99,8 +120,15 @@ pub(super) fn build_service(
         );
     }
     let is_weighted = !["off", "geo", "proximity", "dynamic_latency"].contains(&policy);
+    let listed_count = pools.sites.len();
+    let fallback_id = string_attr(balancer, "fallback_pool_id fallback_pool");
+    let fallback = pools.find_or_add_sites(fallback_id.as_slice(), diagnostics).pop();
+    pools.force_unmonitored_pools_up();
+    let steering = nested_blocks(balancer, "random_steering").first();
+    // Cloudflare ignores the weights unless the policy uses them.
+    let unused_weights = if is_weighted { "default_weight" } else { "default_weight pool_weights" };
+    steering.into_iter().for_each(|settings| consume_attrs(settings, unused_weights));
     if is_weighted {
-        let steering = nested_blocks(balancer, "random_steering").first();
         let weight = |id: &str| {
             let explicit = steering.and_then(|settings| settings.get("pool_weights")?.get_number(id));
             explicit.or_else(|| steering?.get_number("default_weight")).unwrap_or(1.0)
@@ -117,17 +145,31 @@ pub(super) fn build_service(
         "proximity" | "dynamic_latency" => ImportedRule::from_nearest(ClientMatch::default(), default_sites),
         _ => ImportedRule::from_failover_order(ClientMatch::default(), default_sites),
     });
-    for fallback in pools.find_or_add_sites(
-        &Vec::from_iter(string_attr(balancer, "fallback_pool_id fallback_pool")),
-        diagnostics,
-    ) {
+    if let Some(fallback) = fallback {
         rules.iter_mut().for_each(|rule| rule.add_fallback(fallback));
+        // Cloudflare ignores the health of the fallback pool.
+        if fallback >= listed_count {
+            if listed_count > 0 {
+                pools::force_nodes_up(&mut pools.sites[fallback].nodes, "the fallback pool in Cloudflare");
+            }
+        } else if listed_count > 1 && rules.iter().any(|rule| rule.tiers[0] != [fallback]) {
+            let message = format!(
+                "if all pools of `{owner}` are down, Cloudflare returns the fallback pool `{}`, but steerdns \
+                 returns each client's preferred pool",
+                format_value(&pools.sites[fallback].name)
+            );
+            let hint = "failover is unchanged while any pool is up; to choose the response for a total outage, \
+                 see `all_down` in docs/routing.md";
+            diagnostics.push(balancer.warning(message, hint));
+        }
         // All clusters of a service return the same number of addresses, and weights need one per answer.
         if is_weighted {
             pools.sites[fallback].max_answers = 1;
         }
     }
     let ttl_secs = balancer.get_number("ttl").filter(|ttl_secs| *ttl_secs > 0).unwrap_or(30);
+    // steerdns has no data centers whose location could stand in for the client's.
+    nested_blocks(balancer, "location_strategy").iter().for_each(|strategy| consume_attrs(strategy, "mode"));
     let ecs = nested_blocks(balancer, "location_strategy")
         .iter()
         .all(|strategy| string_attr(strategy, "prefer_ecs") != Some("never"));
@@ -165,10 +207,12 @@ fn build_geo_rules(
 ) -> Vec<ImportedRule> {
     let (balancer, mut rules) = (pools.balancer, Vec::new());
     let unknown_location = |code: &str| {
-        balancer.warning(
-            format!("unknown location `{}`", format_value(code)),
-            "the location is not imported because it matches no clients",
-        )
+        balancer
+            .warning(
+                format!("unknown location `{}`", format_value(code)),
+                "the location is not imported because it matches no clients",
+            )
+            .omitting(1)
     };
     for (code, ids) in pool_lists(balancer, "country_pools", "country") {
         match Country::parse(code).filter(countries::is_known_country) {

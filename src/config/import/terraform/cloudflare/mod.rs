@@ -5,7 +5,7 @@ mod balancer;
 mod pool;
 
 use super::azure::TrafficManagers;
-use super::state::{TerraformState, nested_blocks, string_attr, warn_unsupported_attributes};
+use super::state::{TerraformState, consume_attrs, nested_blocks, string_attr};
 use super::zones::RecordInZone;
 use crate::diagnostic::Diagnostic;
 use crate::import::value::SourceValue;
@@ -14,12 +14,9 @@ use crate::zonefile::normalize::quote_character_string;
 
 pub(super) const RECORD_TYPES: [&str; 2] = ["cloudflare_record", "cloudflare_dns_record"];
 pub(super) const BALANCER_TYPES: [&str; 1] = ["cloudflare_load_balancer"];
-pub(super) const RELATED_TYPES: [&str; 2] =
+pub(super) const HELPER_TYPES: [&str; 2] =
     ["cloudflare_load_balancer_pool", "cloudflare_load_balancer_monitor"];
 
-/// Record attributes that are imported, or that do not affect answers.
-const RECORD_ATTRIBUTES: &str = "zone_id type ttl hostname content value data priority proxied proxiable allow_overwrite meta metadata \
-    comment_modified_on tags_modified_on";
 /// The TTL that Cloudflare uses for TTL 1 ("automatic").
 const AUTOMATIC_TTL_SECS: u32 = 300;
 
@@ -47,9 +44,14 @@ pub(super) fn import_resource(
         }
         return;
     }
-    warn_unsupported_attributes(value, RECORD_ATTRIBUTES, diagnostics);
     let record_type = string_attr(value, "type").unwrap_or_default();
     let ttl_secs = value.get_number("ttl").filter(|ttl_secs| *ttl_secs > 1).unwrap_or(AUTOMATIC_TTL_SECS);
+    for fields in nested_blocks(value, "data") {
+        // Before version 5 of the provider, these fields repeat the name of an SRV record.
+        if fields.peek_str("service").is_some_and(|service| owner.to_string().starts_with(service)) {
+            consume_attrs(fields, "service proto");
+        }
+    }
     match format_rdata(record_type, value) {
         Some(data) if record_type == "CNAME" && data == "@" => {
             zone.add_record(&owner, ttl_secs, record_type, &zone.origin.to_string(), &value.span)
@@ -58,8 +60,8 @@ pub(super) fn import_resource(
             if record_type == "CNAME"
                 && traffic_managers.try_add_service(zone, &owner, &data, value, diagnostics) => {}
         Some(data) => zone.add_record(&owner, ttl_secs, record_type, &data, &value.span),
-        None if !resource.pending.is_empty() => {}
-        None => diagnostics.push(value.warning(
+        None if !resource.pending.is_empty() => value.consume(),
+        None => diagnostics.push(value.reject(
             format!("cannot convert the `data` of the {record_type} record for `{owner}`"),
             "the record is not imported; add it to the zone file manually",
         )),
@@ -78,6 +80,8 @@ fn format_rdata(record_type: &str, value: &SourceValue) -> Option<String> {
         "DS" => "key_tag algorithm digest_type digest",
         _ => "",
     };
+    // The provider computes these attributes from each other, and from `data`.
+    consume_attrs(value, "content value priority");
     if let Some(fields) = nested_blocks(value, "data").first().filter(|_| !keys.is_empty()) {
         let field = |key: &str| match (record_type, key, fields.get_str(key)) {
             ("CAA", "value", text) => quote_character_string(text.unwrap_or_default().as_bytes()),
@@ -87,6 +91,7 @@ fn format_rdata(record_type: &str, value: &SourceValue) -> Option<String> {
         return Some(keys.split(' ').map(field).collect::<Vec<String>>().join(" "));
     }
     let content = string_attr(value, "content value")?;
+    consume_attrs(value, "data");
     Some(match record_type {
         "MX" | "SRV" | "URI" => format!("{} {content}", string_attr(value, "priority").unwrap_or("0")),
         "TXT" | "SPF" if !content.starts_with('"') => zonefile::format_txt_strings(content),

@@ -4,20 +4,11 @@ use crate::diagnostic::Diagnostic;
 use crate::import::http_checks;
 use crate::import::model::{ImportedNode, ImportedProbe, ImportedSite, add_node};
 use crate::import::terraform::pools;
-use crate::import::terraform::state::{
-    TerraformState, nested_blocks, string_attr, string_list_attr, warn_unsupported_attributes,
-};
+use crate::import::terraform::state::{TerraformState, consume_attrs, nested_blocks, string_attr};
 use crate::import::value::SourceValue;
 use crate::text::wording::format_value;
 use steerdns_core::health::check::{CheckKind, HttpMethod, IcmpCheck};
 use steerdns_core::topology::geo::location::GeoPoint;
-
-/// Attributes that are imported, or that do not affect answers.
-const POOL_ATTRIBUTES: &str = "origins enabled minimum_origins latitude longitude monitor origin_steering load_shedding check_regions \
-    notification_email notification_filter disabled_at networks";
-const ORIGIN_ATTRIBUTES: &str = "address enabled weight header disabled_at flatten_cname";
-const MONITOR_ATTRIBUTES: &str = "type method path port expected_codes expected_body header interval timeout retries consecutive_down \
-    consecutive_up allow_insecure";
 
 /// Converts a Cloudflare load balancer pool into a site (a future cluster) with one node per origin server.
 /// Disabled origins, and all origins of a disabled pool, get a `down` override.
@@ -26,9 +17,13 @@ pub(super) fn convert_pool(
     state: &TerraformState,
     diagnostics: &mut Vec<Diagnostic>,
 ) -> ImportedSite {
-    warn_unsupported_attributes(pool, POOL_ATTRIBUTES, diagnostics);
     for shedding in nested_blocks(pool, "load_shedding") {
-        warn_unsupported_attributes(shedding, "default_policy session_policy", diagnostics);
+        let percentages = ["default_percent", "session_percent"].map(|key| shedding.get_number::<f64>(key));
+        if percentages.into_iter().flatten().any(|percent| percent > 0.0) {
+            let hint = "the pool receives all of its traffic; to move some to another cluster, add a rule that \
+                 sets `share`";
+            diagnostics.push(pool.warning("the pool's `load_shedding` is not imported", hint).omitting(1));
+        }
     }
     let steering =
         nested_blocks(pool, "origin_steering").first().and_then(|block| string_attr(block, "policy"));
@@ -53,14 +48,14 @@ pub(super) fn convert_pool(
     // Cloudflare returns all addresses of a pool if their weights are equal, and otherwise one.
     site.max_answers = usize::from(weights.iter().any(|weight| *weight != weights[0]));
     for (origin, weight) in origins.iter().zip(weights) {
-        warn_unsupported_attributes(origin, ORIGIN_ATTRIBUTES, diagnostics);
         let name = string_attr(origin, "name").unwrap_or_default();
-        let Some(node) = string_attr(origin, "address")
-            .and_then(|address| pools::parse_node(name, address, origin, diagnostics))
-        else {
+        let Some(address) = string_attr(origin, "address") else {
+            let message = format!("origin `{}` has no address in the input files", format_value(name));
+            diagnostics.push(origin.reject(message, "the origin is not imported"));
             continue;
         };
-        let is_disabled = [pool, origin].iter().any(|scope| string_attr(scope, "enabled") == Some("false"));
+        let is_disabled = [pool, origin].map(|scope| string_attr(scope, "enabled")).contains(&Some("false"));
+        let Some(node) = pools::parse_node(name, address, origin, diagnostics) else { continue };
         let override_state = is_disabled.then(|| ("down", "disabled in Cloudflare".into()));
         add_node(
             &mut site.nodes,
@@ -93,13 +88,14 @@ fn parse_headers(parent: &SourceValue) -> Vec<(&str, &str)> {
     for block in nested_blocks(parent, "header") {
         match string_attr(block, "header") {
             Some(name) => {
-                headers.extend(string_list_attr(block, "values").first().map(|value| (name, *value)))
+                let first = nested_blocks(block, "values").first();
+                headers.extend(first.and_then(SourceValue::as_str).map(|value| (name, value)))
             }
             None => headers.extend(
                 block
                     .entries()
                     .iter()
-                    .filter_map(|entry| Some((&*entry.key, *entry.value.string_elements().first()?))),
+                    .filter_map(|entry| Some((&*entry.key, entry.value.elements().first()?.as_str()?))),
             ),
         }
     }
@@ -113,7 +109,6 @@ fn convert_monitor(
     host: Option<&str>,
     diagnostics: &mut Vec<Diagnostic>,
 ) -> Option<ImportedProbe> {
-    warn_unsupported_attributes(monitor, MONITOR_ATTRIBUTES, diagnostics);
     let port = monitor.get_number::<u16>("port").filter(|port| *port > 0);
     let (path, body) = (string_attr(monitor, "path").unwrap_or("/"), string_attr(monitor, "expected_body"));
     let (mut kind, port) = match (string_attr(monitor, "type").unwrap_or("http"), port) {
@@ -126,14 +121,15 @@ fn convert_monitor(
         ("tcp", Some(port)) => (CheckKind::Tcp, port),
         ("icmp_ping", _) => (CheckKind::Icmp(IcmpCheck { loss: None }), 0),
         (kind, _) => {
-            diagnostics.push(monitor.warning(
+            diagnostics.push(monitor.reject(
                 format!("unsupported monitor type `{}`", format_value(kind)),
                 "the monitor is not imported; add a health check to zones/clusters.toml",
             ));
             return None;
         }
     };
-    if matches!(kind, CheckKind::Https(..)) && !monitor.is_enabled("allow_insecure") {
+    let allows_insecure = monitor.is_enabled("allow_insecure");
+    if matches!(kind, CheckKind::Https(..)) && !allows_insecure {
         let hint = "the health check is imported with `verify = false`, because Cloudflare origin \
              certificates are not publicly trusted; remove `verify = false` if your nodes have \
              publicly trusted certificates";
@@ -158,6 +154,9 @@ fn convert_monitor(
                 "the health check uses GET instead",
             )),
         }
+    } else {
+        // Cloudflare uses these attributes only for HTTP and HTTPS.
+        consume_attrs(monitor, "method expected_codes header follow_redirects probe_zone");
     }
     let number =
         |key: &str, default: u32| monitor.get_number(key).filter(|value| *value > 0).unwrap_or(default);
