@@ -1,5 +1,10 @@
 //! Tests imports from Terraform states and plans with AWS, Google Cloud, Azure and Cloudflare resources.
 
+mod failover;
+mod leftovers;
+mod plans;
+mod private_zones;
+
 use serde_json::{Value, json};
 
 use super::*;
@@ -22,6 +27,23 @@ fn import_resources(resources: &[(&str, Value)]) -> Result<ImportOutput, Vec<Dia
 fn merge_objects(mut base: Value, extra: Value) -> Value {
     base.as_object_mut().unwrap().extend(extra.as_object().unwrap().clone());
     base
+}
+
+/// Returns a resource as `terraform show -json` lists it in the root module. `address` is `type.name`.
+fn root_resource(address: &str, values: Value) -> Value {
+    let (kind, name) = address.split_once('.').unwrap();
+    json!({ "address": address, "mode": "managed", "type": kind, "name": name, "values": values })
+}
+
+/// Returns the text of all zone files that an import generated.
+fn zone_files(imported: &ImportOutput) -> String {
+    let zones = imported.files.iter().filter(|(path, _)| path.extension() == Some("zone".as_ref()));
+    zones.map(|(_, text)| text.as_str()).collect()
+}
+
+/// Returns the diagnostics of an import, one per line.
+fn diagnostic_lines(imported: &ImportOutput) -> String {
+    render_diagnostics(&imported.diagnostics, DiagnosticFormat::Short)
 }
 
 /// Marks all probe targets of `cluster` as down.
@@ -118,7 +140,7 @@ fn route53_routing_policies_match_the_direct_import() {
     assert_contains_all(
         &diagnostics,
         &[
-            "cannot import `tomorrow_routing_policy`",
+            "`tomorrow_routing_policy` in `aws_route53_record` is not imported",
             "unsupported resource type `aws_route53_traffic_policy_instance`",
             "not managed by this Terraform configuration",
         ],
@@ -326,7 +348,7 @@ fn cloudflare_load_balancers_import_the_same_before_and_since_version_5() {
         assert_answers(&sim, &[("play.example.com", "A", CLIENT_DE, us)]);
         assert_contains_all(
             &diagnostics,
-            &["`pop_pools` and `session_affinity`", "is proxied by Cloudflare", "assuming `example.com.`"],
+            &["`pop_pools`", "`session_affinity`", "is proxied by Cloudflare", "assuming `example.com.`"],
         );
     }
 }
