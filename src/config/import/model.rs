@@ -220,6 +220,14 @@ impl ImportedRule {
         ImportedRule { clients, tiers: vec![sites.into_iter().collect()], ..ImportedRule::default() }
     }
 
+    /// Makes the rule apply to both address families if it has the prefix `0.0.0.0/0` or `::/0`. Use this only
+    /// on the last rule of a name, where that prefix stands for all remaining clients.
+    pub(super) fn widen_default_route(&mut self) {
+        if self.clients.prefixes.iter().any(|prefix| prefix.prefix_len() == 0) {
+            self.clients.prefixes.clear();
+        }
+    }
+
     /// Returns the indexes of all sites (address groups) that the rule sends clients to, in failover order.
     pub(super) fn site_indexes(&self) -> impl Iterator<Item = usize> {
         self.tiers.iter().flatten().copied()
