@@ -2,12 +2,13 @@
 
 use std::path::Path;
 
+use super::ledger::LedgerRules;
 use super::loader::{ImportFileLoader, resolve_relative_to};
 use super::model::ImportModel;
 use super::unsupported_settings::{self, UnsupportedSettings};
 use super::value::{MAX_NESTING_DEPTH, SourceContent, SourceEntry, SourceValue};
 use super::zonefile;
-use crate::diagnostic::Diagnostic;
+use crate::diagnostic::{Diagnostic, SourceSpan};
 use crate::text::wording::format_value;
 use crate::zonefile::ZoneDialect;
 use steerdns_core::dns::wire::name::Name;
@@ -19,6 +20,30 @@ const UNSUPPORTED_SETTINGS: [(&str, &str); 4] = [
     ("provide-xfr", unsupported_settings::TRANSFERS_HINT),
     ("allow-query", unsupported_settings::QUERY_ACL_HINT),
 ];
+/// The settings of nsd.conf that need no equivalent.
+const LEDGER_RULES: LedgerRules = LedgerRules {
+    irrelevant: &[
+        (
+            "/server/ip-* /server/interface /server/port /server/do-ip? /server/reuseport /server/*-buffer-size \
+             /server/server-count /server/*cpu-affinity /server/*tcp-* /server/pidfile /server/chroot \
+             /server/username /server/use-systemd /server/debug-mode /server/xfrd-*",
+            "listen addresses and process settings",
+        ),
+        (
+            "/server/log* /server/verbosity /server/statistics /server/metrics-* /remote-control /dnstap \
+             */zonestats",
+            "logging and administration settings",
+        ),
+        (
+            "/server/database /server/difffile /server/xfrdfile /server/xfrdir /server/zonefiles-*",
+            "zone storage settings",
+        ),
+    ],
+    unset_values: &[],
+};
+/// The maximum number of `include-pattern` settings followed for one zone, because patterns could include
+/// each other.
+const MAX_PATTERNS_PER_ZONE: usize = 64;
 /// Where NSD on Debian lists the zones added with `nsd-control addzone`.
 const DEFAULT_ZONE_LIST: &str = "/var/lib/nsd/zone.list";
 
@@ -34,26 +59,27 @@ pub(super) fn import_file(
         diagnostics.push(diagnostic);
         return model;
     }
+    let Some(span) = clauses.first().map(|clause| clause.key_span.clone()) else { return model };
+    let root = SourceValue::new(span, SourceContent::Table(clauses));
+    loader.ledger.track(&root, &LEDGER_RULES);
     let clauses_named = |key: &'static str| {
-        clauses.iter().filter(move |clause| clause.key == key).map(|clause| &clause.value)
+        root.entries().iter().filter(move |clause| clause.key == key).map(|clause| &clause.value)
     };
+    let patterns: Vec<&SourceValue> = clauses_named("pattern").collect();
     let server = |key: &str| clauses_named("server").filter_map(|server| server.get_str(key)).next_back();
     let directory = resolve_relative_to(config, server("zonesdir").unwrap_or_default());
     let list = server("zonelistfile").map_or_else(|| DEFAULT_ZONE_LIST.into(), |list| directory.join(list));
     let added = load_zone_list(&list, loader, diagnostics);
     for zone_config in clauses_named("zone").chain(&added) {
         let name = zone_config.get_str("name").unwrap_or_default();
-        // The zone's own settings, then those of the patterns that it includes.
-        let (mut scopes, mut index) = (vec![zone_config], 0);
-        while index < scopes.len().min(MAX_NESTING_DEPTH) {
-            let included = scopes[index].entries().iter().filter(|entry| entry.key == "include-pattern");
-            let pattern = |entry: &SourceEntry| {
-                clauses_named("pattern").find(|clause| clause.get_str("name") == entry.value.as_str())
-            };
-            scopes.extend(included.rev().filter_map(pattern));
-            index += 1;
-        }
-        let lookup = |key: &str| scopes.iter().find_map(|scope| scope.get(key));
+        let zone_settings = expand_patterns(zone_config, &patterns);
+        // Consumes all values of the setting, and returns the last.
+        let lookup = |key: &str| {
+            let entries = zone_settings.iter().filter(|entry| entry.key == key);
+            let mut values: Vec<&SourceValue> = entries.map(|entry| &entry.value).collect();
+            values.iter().copied().for_each(SourceValue::consume);
+            values.pop()
+        };
         let loaded =
             Name::parse(name, Some(&Name::root())).map_err(|reason| reason.to_string()).and_then(|origin| {
                 let file = lookup("zonefile").and_then(SourceValue::as_str).ok_or("`zonefile` is not set")?;
@@ -63,7 +89,7 @@ pub(super) fn import_file(
             Ok(loaded) => loaded,
             Err(reason) => {
                 let message = format!("zone `{}` is not imported: {reason}", format_value(name));
-                diagnostics.push(zone_config.warning(
+                diagnostics.push(zone_config.reject(
                     message,
                     "for a secondary zone, run `nsd-control write` to create the zone file",
                 ));
@@ -89,12 +115,34 @@ pub(super) fn import_file(
     model
 }
 
+/// Returns the settings of an NSD `zone:` clause in order, replacing each `include-pattern` with the settings
+/// of that one of `patterns` (named groups of settings). A reference to an unknown pattern is not consumed.
+fn expand_patterns<'v>(zone_config: &'v SourceValue, patterns: &[&'v SourceValue]) -> Vec<&'v SourceEntry> {
+    let mut pending: Vec<&SourceEntry> = zone_config.entries().iter().rev().collect();
+    let (mut settings, mut pattern_count) = (Vec::new(), 0);
+    while let Some(entry) = pending.pop() {
+        let pattern = (entry.key == "include-pattern" && pattern_count < MAX_PATTERNS_PER_ZONE).then(|| {
+            patterns.iter().copied().find(|pattern| pattern.peek_str("name") == entry.value.peek_text())
+        });
+        let Some(pattern) = pattern.flatten() else {
+            settings.push(entry);
+            continue;
+        };
+        pattern_count += 1;
+        pattern.get("name").into_iter().chain([&entry.value]).for_each(SourceValue::consume);
+        pending.extend(pattern.entries().iter().rev());
+    }
+    settings
+}
+
 /// Expands a `zonefile` pattern for the zone `name`: `%s` is the name, `%1` to `%3` its first characters, and
-/// `%z`, `%y` and `%x` its last labels.
+/// `%z`, `%y` and `%x` its last labels. A character or label that the name lacks becomes a period.
 fn expand_zonefile_pattern(file: &str, name: &str) -> String {
-    let letters = ["%1", "%2", "%3"].into_iter().zip(name.chars().map(String::from));
-    let labels = ["%z", "%y", "%x"].into_iter().zip(name.trim_end_matches('.').rsplit('.').map(String::from));
-    letters.chain(labels).fold(file.replace("%s", name), |file, (placeholder, replacement)| {
+    let letters = name.chars().chain(std::iter::repeat('.')).map(String::from);
+    let labels = name.trim_end_matches('.').rsplit('.').chain(std::iter::repeat(".")).map(String::from);
+    let replacements =
+        ["%1", "%2", "%3"].into_iter().zip(letters).chain(["%z", "%y", "%x"].into_iter().zip(labels));
+    replacements.fold(file.replace("%s", name), |file, (placeholder, replacement)| {
         file.replace(placeholder, &replacement)
     })
 }
@@ -107,14 +155,31 @@ fn load_zone_list(
     diagnostics: &mut Vec<Diagnostic>,
 ) -> Vec<SourceValue> {
     let source = loader.exists(list).then(|| {
-        loader.read_text(list).map_err(|reason| diagnostics.push(super::global_warning(reason))).ok()
+        loader
+            .read_text(list)
+            .map_err(|reason| diagnostics.push(super::global_warning(reason).omitting(1)))
+            .ok()
     });
     let Some(source) = source.flatten() else { return Vec::new() };
-    let zones = zonefile::lines_with_spans(&source).filter_map(|(line, span)| {
-        let (name, pattern) = line.strip_prefix("add ")?.split_once(' ')?;
-        Some(SourceValue::from_json(&serde_json::json!({ "name": name, "include-pattern": pattern }), &span))
-    });
-    zones.collect()
+    let mut zones = Vec::new();
+    for (line, span) in zonefile::lines_with_spans(&source) {
+        match tokenize_line(line)[..] {
+            ["add", name, pattern] => {
+                let clause = serde_json::json!({ "name": name, "include-pattern": pattern });
+                let zone = SourceValue::from_json(&clause, &span);
+                loader.ledger.track(&zone, &LEDGER_RULES);
+                zones.push(zone);
+            }
+            [] | ["del", ..] => {}
+            _ => diagnostics.push(skipped_line_warning(span, "expected `add ZONE PATTERN`")),
+        }
+    }
+    zones
+}
+
+/// Creates the warning about a line of an NSD file that cannot be parsed. `message` says what was expected.
+fn skipped_line_warning(span: SourceSpan, message: &str) -> Diagnostic {
+    Diagnostic::warning(span, message).with_hint("the line is not imported").omitting(1)
 }
 
 /// Parses an nsd.conf and the files it includes, and appends each clause (`zone:`) with its settings
@@ -128,8 +193,14 @@ fn load_with_includes(
 ) -> Result<(), Diagnostic> {
     let source = loader.read_text(path).map_err(Diagnostic::global_error)?;
     for (line, span) in zonefile::lines_with_spans(&source) {
-        let mut tokens = tokenize_line(line).into_iter();
+        let tokens = tokenize_line(line);
+        if tokens.first().is_some_and(|first| !first.ends_with(':')) {
+            diagnostics.push(skipped_line_warning(span, "expected `key: value`"));
+            continue;
+        }
+        let mut tokens = tokens.into_iter();
         while let Some(token) = tokens.next() {
+            // Only settings that are not imported, such as `notify`, have more than one value.
             let Some(key) = token.strip_suffix(':') else { continue };
             let entry = |content| SourceEntry {
                 key: key.into(),
@@ -144,10 +215,10 @@ fn load_with_includes(
             }
             let value = tokens.next().unwrap_or_default();
             if key != "include" {
-                if let Some(SourceContent::Table(entries)) =
-                    clauses.last_mut().map(|clause| &mut clause.value.content)
-                {
-                    entries.push(entry(SourceContent::Scalar(value.into())));
+                let setting = entry(SourceContent::Scalar(value.into()));
+                match clauses.last_mut().map(|clause| &mut clause.value.content) {
+                    Some(SourceContent::Table(entries)) => entries.push(setting),
+                    _ => clauses.push(setting),
                 }
                 continue;
             }
@@ -155,7 +226,7 @@ fn load_with_includes(
                 return Err(Diagnostic::error(span, "includes are circular or nested too deeply"));
             }
             let include_warning = |reason| {
-                Diagnostic::warning(span.clone(), reason).with_hint(
+                Diagnostic::warning(span.clone(), reason).omitting(1).with_hint(
                     "if the included files define zones, copy those files to the configuration file's \
                          directory",
                 )

@@ -45,14 +45,14 @@ pub(in crate::import) fn apply_journal(
         .zip(serial)
         .and_then(|((bytes, _), serial)| parse_transactions_since(&bytes, serial));
     let (path, span) = (format_value(&journal.to_string_lossy()), zone.span.clone());
-    let mut warn =
-        |message, hint| diagnostics.push(Diagnostic::warning(span.clone(), message).with_hint(hint));
+    let warning = |message: String, hint: &str| Diagnostic::warning(span.clone(), message).with_hint(hint);
     let Some(changes) = changes else {
         let message = format!(
             "the changes in journal `{path}` are not imported, because the journal is unreadable \
              or does not match this zone file"
         );
-        return warn(message, "run `rndc sync -clean` to update the zone file, then import again");
+        let hint = "run `rndc sync -clean` to update the zone file, then import again";
+        return diagnostics.push(warning(message, hint).omitting(1));
     };
     if changes.is_empty() {
         return;
@@ -61,11 +61,9 @@ pub(in crate::import) fn apply_journal(
         "journal `{path}` contains {} not yet written to the zone file",
         format_count(changes.len(), "change")
     );
-    warn(
-        message,
-        "the imported zone file includes the changes from the journal; import again if the zone changes \
-         before the cutover",
-    );
+    let hint = "the imported zone file includes the changes from the journal; import again if the zone changes \
+                before the cutover";
+    diagnostics.push(warning(message, hint).advisory());
     // The master file parser validates the new records and drops signatures.
     let text = bind_raw::format_records(&apply_transactions(std::mem::take(&mut zone.records), changes));
     let lines: Vec<_> = text.lines().map(|line| (line.to_owned(), span.clone())).collect();

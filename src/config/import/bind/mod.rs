@@ -9,10 +9,11 @@ use std::sync::Arc;
 pub(super) use self::journal::apply_journal;
 use self::named_conf::BindStatement;
 use super::format_truncated_list;
+use super::ledger::LedgerRules;
 use super::loader::ImportFileLoader;
 use super::unsupported_settings::{self, UnsupportedSettings};
 use super::value::MAX_NESTING_DEPTH;
-use crate::diagnostic::{Diagnostic, SourceFile};
+use crate::diagnostic::{Diagnostic, SourceFile, SourceSpan};
 use crate::text::wording::format_value;
 use steerdns_core::dns::wire::name::Name;
 
@@ -35,6 +36,46 @@ const UNSUPPORTED_SETTINGS: [(&str, &str); 9] = [
     ("auto-dnssec", SIGNED_ZONE_HINT),
     ("allow-query", unsupported_settings::QUERY_ACL_HINT),
 ];
+/// Settings that turn on something that steerdns does not do by default, so they need no warning if they are
+/// `no`.
+const OPTIONAL_FEATURES: [&str; 7] = [
+    "recursion",
+    "notify",
+    "auth-nxdomain",
+    "inline-signing",
+    "allow-new-zones",
+    "dnssec-enable",
+    "ixfr-from-differences",
+];
+/// The statements of named.conf that need no equivalent.
+const LEDGER_RULES: LedgerRules = LedgerRules {
+    irrelevant: &[
+        (
+            "/options/listen-on* /options/port /options/pid-file /options/lock-file /options/tcp-* \
+             /options/interface-interval /options/reuseport /options/session-key*",
+            "listen addresses and process settings",
+        ),
+        (
+            "/logging /controls /statistics-channels /options/*statistics* /options/dump-file /options/querylog \
+             /options/secroots-file /options/recursing-file */zone-statistics",
+            "logging and administration settings",
+        ),
+        (
+            "*/masterfile-format */masterfile-style */max-journal-size */check-names */check-integrity",
+            "zone storage settings",
+        ),
+        (
+            "*/forward */forwarders */dnssec-validation */allow-recursion* */allow-query-cache* */max-cache-* \
+             */max-ncache-ttl */query-source* */trust-anchors */managed-keys* */trusted-keys */bindkeys-file",
+            "resolver settings",
+        ),
+        // The settings that refer to a list are reported.
+        ("/acl", "named address lists"),
+    ],
+    unset_values: &[],
+};
+/// Zone types for which a server is authoritative. `native` exists only in PowerDNS.
+const AUTHORITATIVE_ZONE_TYPES: [&str; 5] = ["primary", "master", "secondary", "slave", "native"];
 /// Zone types for which a server is not authoritative.
 const RESOLVER_ZONE_TYPES: [&str; 7] =
     ["hint", "forward", "stub", "static-stub", "mirror", "redirect", "delegation-only"];
@@ -53,7 +94,9 @@ pub(super) fn is_named_conf_line(line: &str) -> bool {
     let (keyword, rest) = line.split_at(line.find(|c: char| !c.is_ascii_alphabetic()).unwrap_or(line.len()));
     let rest = rest.trim_start();
     match keyword {
-        "zone" | "view" => rest.starts_with(['"', '\'']) || rest.contains('{') && !rest.contains('"'),
+        "zone" | "view" => {
+            rest.starts_with(['"', '\'']) || rest.split_once('{').is_some_and(|(name, _)| !name.contains('"'))
+        }
         "include" => rest.starts_with('"'),
         "options" => rest.is_empty() || rest.starts_with('{'),
         _ => false,
@@ -70,8 +113,11 @@ pub(super) fn load_zones(
     diagnostics: &mut Vec<Diagnostic>,
 ) -> (PathBuf, Vec<BindZone>) {
     let (statements, directory) = named_conf::parse_named_conf(source, loader, diagnostics);
+    let file_start = SourceSpan { source: source.clone(), range: 0..0 };
+    loader.ledger.track(&named_conf::build_ledger_table(&statements, &file_start), &LEDGER_RULES);
     let view = select_view(&statements, view, diagnostics);
     let options = statements.iter().find(|statement| statement.has_keyword("options"));
+    [view, options].into_iter().flatten().for_each(consume_disabled_features);
     let (mut zones, mut settings) = (Vec::new(), UnsupportedSettings::default());
     for declaration in statements
         .iter()
@@ -81,9 +127,14 @@ pub(super) fn load_zones(
         let zone = resolve_in_view(declaration, &statements).unwrap_or(declaration);
         match load_zone(zone, &directory, loader) {
             Ok(bind_zone) => {
+                consume_disabled_features(zone);
                 for (key, hint) in UNSUPPORTED_SETTINGS {
-                    let setting =
-                        [Some(zone), view, options].into_iter().find_map(|scope| scope?.find_child(key));
+                    // The innermost setting replaces the others.
+                    let scopes = [Some(zone), view, options].into_iter().flatten();
+                    let found: Vec<&BindStatement> =
+                        scopes.filter_map(|scope| scope.find_child(key)).collect();
+                    found.iter().copied().for_each(BindStatement::consume);
+                    let setting = found.first();
                     if let Some(setting) = setting.filter(|setting| !is_redundant_setting(setting)) {
                         settings.record_setting(key, hint, &bind_zone.origin, &setting.span);
                     }
@@ -93,7 +144,8 @@ pub(super) fn load_zones(
             Err(reason) => {
                 let message =
                     format!("zone `{}` is not imported: {reason}", format_value(declaration.arg(1)));
-                diagnostics.push(Diagnostic::warning(declaration.span.clone(), message));
+                declaration.consume();
+                diagnostics.push(Diagnostic::warning(declaration.span.clone(), message).omitting(1));
             }
         }
     }
@@ -101,17 +153,32 @@ pub(super) fn load_zones(
     (directory, zones)
 }
 
+/// Consumes the settings in `scope`, a named.conf `options`, `view` or `zone` statement, that turn off a
+/// feature which is also off in steerdns, such as `recursion no`.
+fn consume_disabled_features(scope: &BindStatement) {
+    let settings = OPTIONAL_FEATURES.iter().filter_map(|keyword| scope.find_child(keyword));
+    settings
+        .filter(|setting| matches!(setting.arg(1), "no" | "false" | "0"))
+        .for_each(BindStatement::consume);
+}
+
 /// Returns whether a named.conf setting asks for what steerdns does anyway, so that dropping it needs no
-/// warning: `allow-query { any; }`, or a setting that is `none` or `off`.
+/// warning: an `allow-query` list that contains only `any`, or another setting that is `none` or `off`, or
+/// whose list allows nothing.
 fn is_redundant_setting(setting: &BindStatement) -> bool {
-    let default = if setting.has_keyword("allow-query") { "any" } else { "none" };
-    matches!(setting.arg(1), "none" | "off")
-        || setting.block.first().is_some_and(|first| first.has_keyword(default))
+    let has_only = |keyword: &str| setting.block.iter().all(|element| element.has_keyword(keyword));
+    if setting.has_keyword("allow-query") {
+        return !setting.block.is_empty() && has_only("any");
+    }
+    match setting.block[..] {
+        [] => matches!(setting.arg(1), "" | "none" | "off"),
+        _ => has_only("none"),
+    }
 }
 
 /// Returns the zone in another view that the `in-view` option of `zone` refers to.
 fn resolve_in_view<'s>(zone: &BindStatement, statements: &'s [BindStatement]) -> Option<&'s BindStatement> {
-    let name = zone.find_child("in-view")?.arg(1);
+    let name = zone.read_child("in-view")?;
     let view = statements.iter().find(|view| view.has_keyword("view") && view.arg(1) == name)?;
     let normalized_name = |zone: &BindStatement| zone.arg(1).trim_end_matches('.').to_ascii_lowercase();
     view.block.iter().find(|statement| {
@@ -127,15 +194,18 @@ fn load_zone(
     loader: &ImportFileLoader<'_>,
 ) -> Result<BindZone, String> {
     let origin = Name::parse(zone.arg(1), Some(&Name::root())).map_err(|reason| reason.to_string())?;
-    if let Some(kind) =
-        zone.find_child("type").map(|kind| kind.arg(1)).filter(|kind| RESOLVER_ZONE_TYPES.contains(kind))
-    {
-        return Err(format!("type `{kind}` is used only by resolvers"));
+    if let Some(kind) = zone.read_child("type").map(str::to_ascii_lowercase) {
+        if RESOLVER_ZONE_TYPES.contains(&kind.as_str()) {
+            return Err(format!("type `{kind}` is used only by resolvers"));
+        }
+        if !AUTHORITATIVE_ZONE_TYPES.contains(&kind.as_str()) {
+            return Err(format!("unknown type `{}`", format_value(&kind)));
+        }
     }
     if !["", "in"].contains(&&*zone.arg(2).to_ascii_lowercase()) {
         return Err(format!("unsupported class `{}`", format_value(zone.arg(2))));
     }
-    let path = |key: &str| Some(directory.join(zone.find_child(key)?.arg(1)));
+    let path = |key: &str| Some(directory.join(zone.read_child(key)?));
     let text = loader.read_text(&path("file").ok_or("`file` is not set")?)?;
     let journal = path("journal").unwrap_or_else(|| format!("{}.jnl", text.path).into());
     Ok(BindZone { origin, zone_file: text, journal })
@@ -205,13 +275,17 @@ fn select_view<'s>(
                 "import this view into another directory with `--view {name}`, or add steering rules \
              for the clients that match the view"
             );
-            diagnostics.push(Diagnostic::warning(other.span.clone(), message).with_hint(hint));
+            other.consume();
+            diagnostics.push(Diagnostic::warning(other.span.clone(), message).with_hint(hint).omitting(1));
         }
+    }
+    for key in ["match-clients", "match-destinations", "match-recursive-only"] {
+        view.find_child(key).into_iter().for_each(BindStatement::consume);
     }
     Some(view)
 }
 
-/// Returns whether an address match list matches every client that it does not explicitly exclude.
+/// Returns whether a named.conf address match list matches every client that it does not explicitly exclude.
 ///
 /// `acls_followed` counts the named ACLs visited so far, because ACLs can refer to each other.
 fn matches_all_clients(
@@ -219,15 +293,21 @@ fn matches_all_clients(
     statements: &[BindStatement],
     acls_followed: &mut usize,
 ) -> bool {
-    list.iter().any(|element| {
-        let token = element.arg(0);
+    // The first element that matches decides, so `!{ !10/8; any; }; any;` matches only 10/8.
+    for element in list {
+        let text = element.args.concat();
+        let token = text.trim_start_matches('!');
         let acl = statements
             .iter()
             .find(|acl| acl.has_keyword("acl") && acl.arg(1) == token)
             .filter(|_| *acls_followed < MAX_NESTING_DEPTH);
         *acls_followed += usize::from(acl.is_some());
-        matches!(token, "any" | "0.0.0.0/0" | "0/0")
+        if matches!(token, "any" | "0.0.0.0/0" | "0/0")
             || token.is_empty() && matches_all_clients(&element.block, statements, acls_followed)
             || acl.is_some_and(|acl| matches_all_clients(&acl.block, statements, acls_followed))
-    })
+        {
+            return !text.starts_with('!');
+        }
+    }
+    false
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use crate::diagnostic::{Diagnostic, SourceFile, SourceSpan};
 use crate::import::loader::{ImportFileLoader, resolve_relative_to};
-use crate::import::value::MAX_NESTING_DEPTH;
+use crate::import::value::{MAX_NESTING_DEPTH, SourceContent, SourceEntry, SourceValue};
 use crate::text::wording::format_value;
 
 /// A named.conf statement, such as `zone "example.com" IN { … };`.
@@ -17,6 +17,8 @@ pub(super) struct BindStatement {
     pub(super) block: Vec<BindStatement>,
     /// The span of the first word.
     pub(super) span: SourceSpan,
+    /// Stands for the statement in the ledger of unread settings, if its block is empty.
+    marker: SourceValue,
 }
 
 impl BindStatement {
@@ -34,6 +36,34 @@ impl BindStatement {
     pub(super) fn find_child(&self, keyword: &str) -> Option<&BindStatement> {
         self.block.iter().find(|child| child.has_keyword(keyword))
     }
+
+    /// Marks the statement and everything in its block as accounted for, so that it is not reported as left
+    /// over when the import ends.
+    pub(super) fn consume(&self) {
+        self.marker.consume();
+        self.block.iter().for_each(BindStatement::consume);
+    }
+
+    /// Consumes the first statement in the block that starts with `keyword`, and returns its first argument.
+    pub(super) fn read_child(&self, keyword: &str) -> Option<&str> {
+        let child = self.find_child(keyword)?;
+        child.consume();
+        Some(child.arg(1))
+    }
+}
+
+/// Converts named.conf `statements` into a table for the ledger of unread settings, with their keywords as the
+/// keys. Consuming a statement also consumes its entry. `span` is the table's location.
+pub(super) fn build_ledger_table(statements: &[BindStatement], span: &SourceSpan) -> SourceValue {
+    let entries = statements.iter().map(|statement| SourceEntry {
+        key: statement.arg(0).to_ascii_lowercase(),
+        key_span: statement.span.clone(),
+        value: match &statement.block[..] {
+            [] => statement.marker.clone(),
+            block => build_ledger_table(block, &statement.span),
+        },
+    });
+    SourceValue::new(span.clone(), SourceContent::Table(entries.collect()))
 }
 
 /// Parses a named.conf and expands each `include`. Returns the statements and the base directory for relative
@@ -74,8 +104,9 @@ impl NamedConfParser<'_> {
         let mut tokens = tokenize(source).into_iter().peekable();
         let mut statements = self.parse_block(&mut tokens, depth);
         while let Some((_, span)) = tokens.next() {
-            self.diagnostics
-                .push(Diagnostic::warning(span, "unmatched `}`").with_hint("the brace is ignored"));
+            self.diagnostics.push(
+                Diagnostic::warning(span, "unmatched `}`").with_hint("the brace is ignored").advisory(),
+            );
             statements.extend(self.parse_block(&mut tokens, depth));
         }
         self.include_stack.pop();
@@ -86,7 +117,9 @@ impl NamedConfParser<'_> {
     fn parse_block(&mut self, tokens: &mut BindTokens, depth: usize) -> Vec<BindStatement> {
         let mut statements = Vec::new();
         while let Some((_, span)) = tokens.peek().filter(|(token, _)| *token != BindToken::CloseBrace) {
-            let mut statement = BindStatement { args: Vec::new(), block: Vec::new(), span: span.clone() };
+            let marker = SourceValue::new(span.clone(), SourceContent::Scalar(String::new()));
+            let mut statement =
+                BindStatement { args: Vec::new(), block: Vec::new(), span: span.clone(), marker };
             let mut is_closed = false;
             // PowerDNS accepts a zone statement without the final `;`.
             let ends_statement = |token: &BindToken, is_closed| {
@@ -123,6 +156,7 @@ impl NamedConfParser<'_> {
             if let Some(directory) =
                 statement.find_child("directory").filter(|_| statement.has_keyword("options"))
             {
+                directory.consume();
                 self.directory = resolve_relative_to(self.main_path, directory.arg(1));
             }
             if !statement.args.is_empty() || !statement.block.is_empty() {
@@ -147,6 +181,7 @@ impl NamedConfParser<'_> {
         let include_warning = |reason: String| {
             Diagnostic::warning(include.span.clone(), reason)
                 .with_hint("the include is skipped, so any zones it defines are not imported")
+                .omitting(1)
         };
         let mut statements = Vec::new();
         for path in paths.map_err(|reason| self.diagnostics.push(include_warning(reason))).unwrap_or_default()
