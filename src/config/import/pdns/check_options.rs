@@ -10,8 +10,8 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(2);
 /// PowerDNS removes an address after one failure, which causes flapping. steerdns waits for three. That adds
 /// little delay, because it probes a suspect address every 200 ms.
 const MIN_FALL: u32 = 3;
-/// Options that do not affect which addresses are up.
-const IGNORED_OPTIONS: [&str; 3] = ["byteslimit", "source", "failOnIncompleteCheck"];
+/// The values of the `selector` option that can be imported.
+const SELECTORS: [&str; 4] = ["all", "random", "hashed", "pickclosest"];
 
 /// The options for a health check, and for selecting among the healthy addresses.
 pub(super) struct LuaCheckOptions<'e> {
@@ -26,7 +26,9 @@ pub(super) struct LuaCheckOptions<'e> {
     pub(super) headers: Vec<(String, String)>,
     /// How PowerDNS selects among the healthy addresses.
     pub(super) selector: &'e str,
-    /// Unrecognized option keys.
+    /// How PowerDNS selects among all addresses if none is healthy. `None` if the option is not set.
+    pub(super) backup_selector: Option<&'e str>,
+    /// The keys of the options that are unknown or have an unsupported value.
     pub(super) unknown_keys: Vec<String>,
 }
 
@@ -43,30 +45,38 @@ impl<'e> LuaCheckOptions<'e> {
             body: None,
             headers: Vec::new(),
             selector: "random",
+            backup_selector: None,
             unknown_keys: Vec::new(),
         };
         let seconds = |seconds: f64| Duration::from_secs_f64(seconds.clamp(0.05, 3600.0));
         for (key, value) in entries {
             let (text, number) = match value {
-                LuaExpr::Str(text) => (text.as_str(), text.parse().ok()),
+                LuaExpr::Str(text) => {
+                    (text.as_str(), text.parse::<f64>().ok().filter(|number| number.is_finite()))
+                }
                 LuaExpr::Number(number) => ("", Some(*number)),
                 _ => ("", None),
             };
             match (key.as_deref().unwrap_or_default(), number) {
                 ("interval", Some(number)) => options.interval = seconds(number),
                 ("timeout", Some(number)) => options.timeout = seconds(number),
-                ("httpcode", Some(number)) => options.status = number as u16,
+                ("httpcode", Some(number)) if (100.0..600.0).contains(&number) => {
+                    options.status = number as u16
+                }
                 ("minimumFailures", Some(number)) => {
                     options.failures = (number as u32).clamp(1, 100);
                     options.fall = options.failures.max(MIN_FALL);
                 }
-                ("stringmatch", _) => options.body = Some(text),
-                ("selector", _) => options.selector = text,
-                ("useragent", _) => options.headers.push(("User-Agent".into(), text.into())),
-                ("headers", _) => options.headers.extend(parse_headers(value)),
-                // How PowerDNS selects if all addresses are down. steerdns then selects as if all were up.
-                ("backupSelector", _) if text != "empty" => {}
-                (key, _) if IGNORED_OPTIONS.contains(&key) => {}
+                ("stringmatch", _) if !text.is_empty() => options.body = Some(text),
+                ("selector", _) if SELECTORS.contains(&text) => options.selector = text,
+                ("backupSelector", _) if !text.is_empty() => options.backup_selector = Some(text),
+                ("useragent", _) if !text.is_empty() => {
+                    options.headers.push(("User-Agent".into(), text.into()))
+                }
+                ("headers", _) => match parse_headers(value) {
+                    Some(headers) => options.headers.extend(headers),
+                    None => options.unknown_keys.push("headers".into()),
+                },
                 (key, _) => options.unknown_keys.push(key.to_owned()),
             }
         }
@@ -74,10 +84,11 @@ impl<'e> LuaCheckOptions<'e> {
     }
 }
 
-/// Parses a header table such as `{x_key='…'}`. Underscores in names become hyphens.
-fn parse_headers(value: &LuaExpr) -> Vec<(String, String)> {
-    let LuaExpr::Table(entries) = value else { return Vec::new() };
-    let headers = entries.iter().filter_map(|entry| match entry {
+/// Parses a header table such as `{x_key='…'}`. Underscores in names become hyphens. Returns `None` unless
+/// every entry has a name and a string value.
+fn parse_headers(value: &LuaExpr) -> Option<Vec<(String, String)>> {
+    let LuaExpr::Table(entries) = value else { return None };
+    let headers = entries.iter().map(|entry| match entry {
         (Some(name), LuaExpr::Str(value)) => Some((name.replace('_', "-"), value.clone())),
         _ => None,
     });

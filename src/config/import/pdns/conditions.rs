@@ -1,7 +1,6 @@
 //! Converts the conditions in LUA records into client matches.
 
 use super::lua::LuaExpr;
-use super::lua_record::collect_strings;
 use crate::import::merge::{MAX_RULES, intersect_clients};
 use crate::text::wording::format_value;
 use steerdns_core::steering::rules::ClientMatch;
@@ -9,55 +8,72 @@ use steerdns_core::topology::geo::countries;
 use steerdns_core::topology::geo::location::{Continent, Country, Prefix};
 
 /// Converts the condition of an `if` in a PowerDNS LUA record, such as `country('DE')`, into client matches.
-/// A client satisfies the condition by matching any of them. The error names the unsupported construct.
-pub(super) fn convert_condition(expr: &LuaExpr) -> Result<Vec<ClientMatch>, String> {
-    let (name, values) = match expr {
+/// A client satisfies the condition by matching any of them. Adds a message to `remarks` for each comparison
+/// that is never true. The error names the unsupported construct.
+pub(super) fn convert_condition(
+    expr: &LuaExpr,
+    remarks: &mut Vec<String>,
+) -> Result<Vec<ClientMatch>, String> {
+    match expr {
         LuaExpr::Or(first, second) => {
-            return Ok([convert_condition(first)?, convert_condition(second)?].concat());
+            Ok([convert_condition(first, remarks)?, convert_condition(second, remarks)?].concat())
         }
-        LuaExpr::And(first, second) => {
-            return Ok(intersect_alternatives(&convert_condition(first)?, &convert_condition(second)?));
-        }
-        LuaExpr::Equal(call, value) => match &**call {
-            LuaExpr::Call(name, _) => (name.trim_end_matches("Code"), &**value),
-            _ => return Err("unsupported comparison".into()),
+        LuaExpr::And(first, second) => Ok(intersect_alternatives(
+            &convert_condition(first, remarks)?,
+            &convert_condition(second, remarks)?,
+        )),
+        LuaExpr::Equal(first, second) => match (&**first, &**second) {
+            (LuaExpr::Call(name, arguments), LuaExpr::Str(code))
+            | (LuaExpr::Str(code), LuaExpr::Call(name, arguments))
+                if arguments.is_empty() && matches!(name.as_str(), "countryCode" | "continentCode") =>
+            {
+                let clients = convert_test(name.trim_end_matches("Code"), &LuaExpr::Str(code.clone()))?;
+                if *code == code.to_ascii_lowercase() {
+                    return Ok(vec![clients]);
+                }
+                remarks.push(format!("`{name}()` returns lowercase codes, so it never equals `{code}`"));
+                Ok(Vec::new())
+            }
+            _ => Err("unsupported comparison".into()),
         },
-        LuaExpr::Call(name, arguments) => (
-            name.as_str(),
-            arguments.first().ok_or(format!("unsupported condition `{}()`", format_value(name)))?,
-        ),
-        _ => return Err("unsupported condition".into()),
-    };
-    let texts = collect_strings(values);
-    let unknown = || match texts.is_empty() {
-        true => format!("invalid argument for `{name}`"),
-        false => format!("invalid argument `{}` for `{name}`", format_value(&texts.join(", "))),
-    };
-    let mut clients = ClientMatch::default();
-    match name {
-        "country" => {
-            let country = |code: &&str| Country::parse(code).filter(countries::is_known_country);
-            clients.countries = texts.iter().map(country).collect::<Option<_>>().ok_or_else(unknown)?;
-        }
-        "continent" => {
-            clients.continents =
-                texts.iter().map(|code| Continent::parse(code)).collect::<Option<_>>().ok_or_else(unknown)?;
-        }
-        "netmask" => clients = parse_networks(&texts)?,
-        "asnum" => clients.asns = collect_numbers(values),
-        _ => return Err(format!("unsupported function `{}`", format_value(name))),
+        LuaExpr::Call(name, arguments) => match &arguments[..] {
+            [values] => Ok(vec![convert_test(name, values)?]),
+            _ => Err(format!(
+                "unsupported call of `{}` in a condition: expected one argument",
+                format_value(name)
+            )),
+        },
+        _ => Err("unsupported condition".into()),
     }
-    let matches_none = texts.is_empty() && clients.asns.is_empty();
-    if matches_none { Err(unknown()) } else { Ok(vec![clients]) }
 }
 
-/// Returns the value of a Lua number literal, or all numbers in a Lua table at any depth.
-fn collect_numbers(expr: &LuaExpr) -> Vec<u32> {
-    match expr {
-        LuaExpr::Number(number) => vec![*number as u32],
-        LuaExpr::Table(entries) => entries.iter().flat_map(|(_, value)| collect_numbers(value)).collect(),
-        _ => Vec::new(),
+/// Returns the clients for which the PowerDNS Lua function `name`, such as `country`, is true when it is called
+/// with `values`. Fails unless there is at least one value and all are valid, because an empty list in the
+/// result would match every client.
+fn convert_test(name: &str, values: &LuaExpr) -> Result<ClientMatch, String> {
+    let mut clients = ClientMatch::default();
+    let literals = values.flatten_lists();
+    if literals.is_empty() {
+        return Err(format!("`{}` is called with an empty list", format_value(name)));
     }
+    for literal in literals {
+        let text = match literal {
+            LuaExpr::Str(text) => text.clone(),
+            LuaExpr::Number(number) => number.to_string(),
+            _ => return Err(format!("an argument of `{}` is not a constant", format_value(name))),
+        };
+        let added = match name {
+            "country" => Country::parse(&text)
+                .filter(countries::is_known_country)
+                .map(|country| clients.countries.push(country)),
+            "continent" => Continent::parse(&text).map(|continent| clients.continents.push(continent)),
+            "netmask" => Prefix::parse(&text).map(|prefix| clients.prefixes.push(prefix)),
+            "asnum" => text.parse::<u32>().ok().filter(|asn| *asn > 0).map(|asn| clients.asns.push(asn)),
+            _ => return Err(format!("unsupported function `{}`", format_value(name))),
+        };
+        added.ok_or_else(|| format!("invalid argument `{}` for `{name}`", format_value(&text)))?;
+    }
+    Ok(clients)
 }
 
 /// Returns the AND of two conditions on clients, each a list of alternatives: the non-empty intersections of
@@ -68,11 +84,8 @@ pub(super) fn intersect_alternatives(left: &[ClientMatch], right: &[ClientMatch]
     pairs.filter_map(|(first, second)| intersect_clients(first, second)).collect()
 }
 
-/// Parses `nets`, network prefixes from a PowerDNS LUA record, into a condition that matches the clients in
-/// any of them. A prefix length of 0 matches all clients. Fails if a prefix is invalid.
-pub(super) fn parse_networks(nets: &[&str]) -> Result<ClientMatch, String> {
-    let prefix = |net: &&str| Prefix::parse(net).ok_or(format!("invalid network `{}`", format_value(net)));
-    let prefixes: Vec<Prefix> = nets.iter().map(prefix).collect::<Result<_, _>>()?;
-    let matches_all = prefixes.iter().any(|prefix| prefix.prefix_len() == 0);
-    Ok(if matches_all { ClientMatch::default() } else { ClientMatch { prefixes, ..ClientMatch::default() } })
+/// Parses `nets`, a Lua list of network prefixes, into a condition that matches the clients in any of them.
+/// Fails if the list is empty or a prefix is invalid.
+pub(super) fn parse_networks(nets: &LuaExpr) -> Result<ClientMatch, String> {
+    convert_test("netmask", nets)
 }

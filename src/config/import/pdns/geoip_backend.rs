@@ -1,12 +1,13 @@
 //! Imports the PowerDNS geoip backend, whose services point to names built from the client's location.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::Path;
 use std::sync::Arc;
 
 use super::geoip_formats::{CustomMapping, GeoipNames, UNKNOWN};
 use crate::diagnostic::{Diagnostic, Severity, SourceFile, SourceSpan};
+use crate::import::ledger::LedgerRules;
 use crate::import::loader::{ImportFileLoader, resolve_relative_to};
 use crate::import::model::{
     CommentReason, ImportModel, ImportedNode, ImportedRule, ImportedService, ImportedSite, ImportedZone,
@@ -18,6 +19,9 @@ use crate::text::wording::format_value;
 use steerdns_core::dns::wire::name::Name;
 use steerdns_core::steering::rules::ClientMatch;
 use steerdns_core::topology::geo::location::{Continent, Prefix};
+
+/// Everything in a file of the geoip backend affects responses.
+const LEDGER_RULES: LedgerRules = LedgerRules { irrelevant: &[], unset_values: &[] };
 
 /// Adds the zones of a PowerDNS geoip backend YAML file, and those in its `zones_dir`, to `model`, which
 /// collects the result of the import.
@@ -31,15 +35,22 @@ pub(super) fn import_zones(
         Ok(root) => root,
         Err(diagnostic) => return diagnostics.push(diagnostic),
     };
+    loader.ledger.track(&root, &LEDGER_RULES);
     let directory_zones =
         root.get("zones_dir").map(|setting| load_zones_dir(setting, loader, diagnostics)).unwrap_or_default();
     let listed = root.get("domains").map(SourceValue::elements).unwrap_or_default();
     for domain in listed.iter().chain(root.get("zone")).chain(&directory_zones) {
         domain.warn_non_integers(&["ttl", "weight"], diagnostics);
-        let raw = domain.get_str("domain").unwrap_or_default();
+        let Some(raw) = domain.get_str("domain") else {
+            diagnostics.push(domain.reject("missing required key `domain`", "the zone is not imported"));
+            continue;
+        };
         match Name::parse(raw, Some(&Name::root())) {
-            Ok(origin) => model.zones.extend(build_zone(domain, &root, origin, diagnostics)),
-            Err(reason) => diagnostics.push(domain.warning(
+            Ok(origin) => match build_zone(domain, &root, origin, diagnostics) {
+                Some(zone) => model.zones.push(zone),
+                None => domain.consume(),
+            },
+            Err(reason) => diagnostics.push(domain.reject(
                 format!("invalid zone name `{}`: {reason}", format_value(raw)),
                 "the zone is not imported",
             )),
@@ -60,7 +71,7 @@ fn load_zones_dir(
     if names.is_empty() {
         let message =
             format!("no zones found in `{}` (`zones_dir`)", format_value(&directory.to_string_lossy()));
-        diagnostics.push(setting.warning(
+        diagnostics.push(setting.reject(
             message,
             "if the original directory contains zones, copy it into the directory that contains \
              this file",
@@ -77,6 +88,9 @@ fn load_zones_dir(
             .read_text(&directory.join(name))
             .map_err(|reason| Diagnostic::warning(setting.span.clone(), reason))?;
         let root = yaml::parse_first_document(&source)?;
+        if root.get("zone").is_some() {
+            loader.ledger.track(&root, &LEDGER_RULES);
+        }
         root.get("zone").cloned().ok_or_else(|| Diagnostic::warning(root.span, "missing required key `zone`"))
     };
     let mut zones = Vec::new();
@@ -89,7 +103,8 @@ fn load_zones_dir(
                     format_value(&name),
                     diagnostic.message
                 );
-                diagnostics.push(Diagnostic { severity: Severity::Warning, message, ..diagnostic });
+                diagnostics
+                    .push(Diagnostic { severity: Severity::Warning, message, ..diagnostic }.omitting(1));
             }
         }
     }
@@ -112,9 +127,16 @@ struct RawGeoipRecord<'v> {
 }
 
 impl RawGeoipRecord<'_> {
-    /// Returns the record's data as an IP address, or `None` if it is not one.
+    /// Returns the address of an A or AAAA record, or `None` for any other record.
     fn address(&self) -> Option<IpAddr> {
-        self.data.parse().ok()
+        let address: IpAddr = self.data.parse().ok()?;
+        self.record_type.eq_ignore_ascii_case(if address.is_ipv4() { "a" } else { "aaaa" }).then_some(address)
+    }
+
+    /// Returns whether a service (a name whose answer depends on the client) can return the record, because
+    /// it is an address or a CNAME.
+    fn is_steerable(&self) -> bool {
+        self.address().is_some() || self.is_cname()
     }
 
     /// Returns whether the record's type is CNAME, ignoring case.
@@ -133,12 +155,14 @@ fn build_zone(
 ) -> Option<ImportedZone> {
     let ttl_secs: u32 = domain.get_number("ttl").unwrap_or(3600);
     let names = domain.get("records").map(SourceValue::entries).unwrap_or_default();
+    // The last definition of a name replaces the others, which stay unread and are therefore reported.
+    let definitions: BTreeMap<String, &SourceValue> =
+        names.iter().map(|name| (normalize_name(&name.key), &name.value)).collect();
     let mut records: BTreeMap<String, Vec<RawGeoipRecord<'_>>> =
-        names.iter().map(|name| (normalize_name(&name.key), parse_records(&name.value, ttl_secs))).collect();
+        definitions.into_iter().map(|(name, value)| (name, parse_records(value, ttl_secs))).collect();
     let mut lines = Vec::new();
     for (name, name_records) in &records {
-        let is_other = |record: &&RawGeoipRecord<'_>| record.address().is_none() && !record.is_cname();
-        for record in name_records.iter().filter(is_other).filter(|record| record.weight.is_some()) {
+        for record in name_records.iter().filter(|record| !record.is_steerable() && record.weight.is_some()) {
             let message = format!(
                 "the `weight` of this {} record is not imported",
                 format_value(&record.record_type.to_ascii_uppercase())
@@ -193,19 +217,18 @@ fn build_zone(
         original: None,
         services: Vec::new(),
     };
-    let is_answer = |record: &RawGeoipRecord<'_>| record.address().is_some() || record.is_cname();
-    let geoip_names =
-        records.iter().map(|(name, name_records)| (name.clone(), name_records.iter().any(is_answer)));
+    let geoip_names = records
+        .iter()
+        .map(|(name, name_records)| (name.clone(), name_records.iter().any(RawGeoipRecord::is_steerable)));
     let geoip_names = GeoipNames::new(geoip_names, CustomMapping::from_config(domain, root));
     for entry in services {
         let Ok(owner) = Name::parse(&entry.key, Some(&Name::root())) else {
             let message = format!("invalid domain name `{}`", format_value(&entry.key));
-            diagnostics.push(
-                Diagnostic::warning(entry.key_span.clone(), message).with_hint("the service is not imported"),
-            );
+            diagnostics.push(entry.value.reject(message, "the service is not imported"));
             continue;
         };
         let mut service = new_service(owner, &entry.key_span);
+        let mut lost_types: BTreeSet<String> = BTreeSet::new();
         for (clients, formats) in formats_by_network(&entry.value) {
             let formats = formats.string_elements();
             for placeholder in geoip_names.unsupported_placeholders(&formats) {
@@ -229,6 +252,8 @@ fn build_zone(
                 .filter(|last| !last.contains('%') && !records.contains_key(&normalize_name(last)));
             for (match_clients, name) in geoip_names.build_rules(&formats) {
                 let match_clients = ClientMatch { prefixes: clients.prefixes.clone(), ..match_clients };
+                let lost = records.get(name).into_iter().flatten().filter(|record| !record.is_steerable());
+                lost_types.extend(lost.map(|record| record.record_type.to_ascii_uppercase()));
                 let site = match (records.get(name), external_name) {
                     (Some(name_records), _) => Some(find_or_add_site(&mut service, name, name_records)),
                     (None, Some(external_name)) => {
@@ -245,11 +270,21 @@ fn build_zone(
                 "service `{}` does not resolve to any address in this file",
                 format_value(&entry.key)
             );
-            diagnostics.push(Diagnostic::warning(entry.key_span.clone(), message).with_hint(
+            diagnostics.push(Diagnostic::warning(entry.key_span.clone(), message).omitting(1).with_hint(
                 "the service is not imported; add a cluster for each of the service's target names, \
              then add rules that select those clusters",
             ));
             continue;
+        }
+        for record_type in lost_types.iter().filter(|name| !matches!(name.as_str(), "SOA" | "NS")) {
+            let message = format!(
+                "cannot import the client-dependent {} records for `{}`",
+                format_value(record_type),
+                service.owner
+            );
+            let hint = "only A, AAAA and CNAME records can be steered; add a static record to the zone file";
+            diagnostics
+                .push(Diagnostic::warning(entry.key_span.clone(), message).with_hint(hint).omitting(1));
         }
         service.ttl_secs = service.ttl_secs.max(1);
         zone.services.push(service);
@@ -301,12 +336,18 @@ fn normalize_name(name: &str) -> String {
 }
 
 /// Returns the format strings (name templates such as `%cc.example.com`) of a PowerDNS geoip service for each
-/// client network that has its own: the longest prefix first and the default last.
+/// client network that has its own: the longest prefix first and the default last. Skips keys that are neither
+/// a network nor `default`, which stay unread and are therefore reported.
 fn formats_by_network(value: &SourceValue) -> Vec<(ClientMatch, &SourceValue)> {
     let SourceContent::Table(entries) = &value.content else { return vec![(ClientMatch::default(), value)] };
-    let prefix = |key: &str| Prefix::parse(key).filter(|prefix| prefix.prefix_len() > 0);
-    let mut entries: Vec<_> = entries.iter().map(|entry| (prefix(&entry.key), &entry.value)).collect();
+    let network = |key: &str| if key == "default" { Some(None) } else { Prefix::parse(key).map(Some) };
+    let mut entries: Vec<_> =
+        entries.iter().filter_map(|entry| Some((network(&entry.key)?, &entry.value))).collect();
     entries.sort_by_key(|(prefix, _)| std::cmp::Reverse(prefix.map(|prefix| prefix.prefix_len())));
+    // Without a `default`, a final `0.0.0.0/0` or `::/0` stands for all remaining clients.
+    if let Some((last, _)) = entries.last_mut() {
+        *last = last.filter(|prefix| prefix.prefix_len() > 0);
+    }
     let to_clients = |prefix: Option<Prefix>| ClientMatch {
         prefixes: prefix.into_iter().collect(),
         ..ClientMatch::default()

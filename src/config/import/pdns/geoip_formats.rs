@@ -48,7 +48,11 @@ impl<'v> CustomMapping<'v> {
     /// Reads the PowerDNS geoip settings behind the `%mp` placeholder, `custom_mapping` and
     /// `mapping_lookup_formats`, from `domain`. Each falls back to the file-wide setting in `root`.
     pub(super) fn from_config(domain: &'v SourceValue, root: &'v SourceValue) -> CustomMapping<'v> {
-        let lookup = |key: &str| domain.get(key).or_else(|| root.get(key));
+        let lookup = |key: &str| {
+            let (own, inherited) = (domain.get(key), root.get(key));
+            own.and(inherited).into_iter().for_each(SourceValue::consume);
+            own.or(inherited)
+        };
         let mappings = lookup("custom_mapping").map(SourceValue::entries).unwrap_or_default();
         CustomMapping {
             formats: lookup("mapping_lookup_formats").map(SourceValue::string_elements).unwrap_or_default(),

@@ -22,6 +22,19 @@ pub(super) enum LuaExpr {
     Equal(Box<LuaExpr>, Box<LuaExpr>),
 }
 
+impl LuaExpr {
+    /// Returns the items of a Lua list (a table without keys) and of the lists in it. Any other expression
+    /// counts as a list of one item.
+    pub(super) fn flatten_lists(&self) -> Vec<&LuaExpr> {
+        match self {
+            LuaExpr::Table(entries) if entries.iter().all(|(key, _)| key.is_none()) => {
+                entries.iter().flat_map(|(_, value)| value.flatten_lists()).collect()
+            }
+            other => vec![other],
+        }
+    }
+}
+
 /// A Lua statement.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum LuaStatement {

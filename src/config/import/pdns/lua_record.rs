@@ -27,7 +27,7 @@ pub(super) fn build_service(
 ) -> Option<ImportedService> {
     let owner = &entry.owner;
     let mut skip = |message: String, hint: &str| {
-        diagnostics.push(Diagnostic::warning(entry.span.clone(), message).with_hint(hint));
+        diagnostics.push(Diagnostic::warning(entry.span.clone(), message).with_hint(hint).omitting(1));
         None
     };
     let service = |sites, rules| ImportedService {
@@ -74,9 +74,17 @@ pub(super) fn build_service(
     };
     let result = parse_snippet(&snippet.concat())
         .and_then(|statements| converter.convert_statements(&statements, None, &[ClientMatch::default()]));
-    let LuaConverter { sites, rules, diagnostics: new_diagnostics, .. } = converter;
+    let LuaConverter { sites, mut rules, diagnostics: new_diagnostics, .. } = converter;
+    if let Some(last) = rules.last_mut() {
+        last.widen_default_route();
+    }
     match result {
-        Ok(_) if sites.iter().any(|site| !site.nodes.is_empty()) => {
+        Ok(_)
+            if rules
+                .iter()
+                .flat_map(ImportedRule::site_indexes)
+                .any(|site| !sites[site].nodes.is_empty()) =>
+        {
             diagnostics.extend(new_diagnostics);
             Some(service(sites, rules))
         }
@@ -108,6 +116,11 @@ struct LuaContinuation<'s> {
 }
 
 impl LuaConverter<'_> {
+    /// Adds a warning about the LUA record that is being converted.
+    fn warn(&mut self, message: String, hint: &str) {
+        self.diagnostics.push(Diagnostic::warning(self.entry.span.clone(), message).with_hint(hint));
+    }
+
     /// Converts the `statements` of a PowerDNS LUA record into steering rules that give the clients in
     /// `client_matches` the addresses that the code would return. Returns whether all of these clients get an
     /// answer.
@@ -135,7 +148,12 @@ impl LuaConverter<'_> {
                     for (arm, (condition, statements)) in arms.iter().enumerate() {
                         let matched = match condition {
                             Some(condition) => {
-                                intersect_alternatives(client_matches, &convert_condition(condition)?)
+                                let mut remarks = Vec::new();
+                                let clients = convert_condition(condition, &mut remarks)?;
+                                for remark in remarks {
+                                    self.warn(remark, "as in PowerDNS, the comparison matches no clients");
+                                }
+                                intersect_alternatives(client_matches, &clients)
                             }
                             None => client_matches.to_vec(),
                         };
@@ -179,16 +197,20 @@ impl LuaConverter<'_> {
         if let LuaExpr::Call(name, arguments) = expr
             && name == "view"
         {
-            for (_, pair) in arguments.first().map(table_entries).unwrap_or_default() {
+            let [LuaExpr::Table(pairs)] = &arguments[..] else {
+                return Err("`view` must be called with one list".into());
+            };
+            for (_, pair) in pairs {
                 let [(_, nets), (_, values)] = table_entries(pair) else {
                     return Err(
                         "each entry passed to `view` must contain a list of networks and a list of values"
                             .into(),
                     );
                 };
+                // PowerDNS answers with one of the values.
                 self.convert_return(
-                    values,
-                    &intersect_alternatives(client_matches, &[parse_networks(&collect_strings(nets))?]),
+                    &LuaExpr::Call("pickrandom".into(), vec![values.clone()]),
+                    &intersect_alternatives(client_matches, &[parse_networks(nets)?]),
                 )?;
             }
             return Ok(());
@@ -213,26 +235,40 @@ impl LuaConverter<'_> {
         let LuaExpr::Call(name, arguments) = expr else {
             return match expr {
                 LuaExpr::Str(_) | LuaExpr::Table(_) => {
-                    Ok(vec![vec![self.add_site(&collect_strings(expr), 0, &[])?]])
+                    Ok(vec![vec![self.add_site(&collect_strings(expr)?, 0, &[])?]])
                 }
                 _ => Err("the Lua code returns a value of an unsupported type".into()),
             };
         };
         let argument = |index: usize| arguments.get(index).ok_or(format!("`{name}` is missing an argument"));
+        let max_arguments = match name.as_str() {
+            "ifportup" | "ifurlup" => 3,
+            "pickrandomsample" => 2,
+            _ => 1,
+        };
+        if arguments.len() > max_arguments {
+            return Err(format!(
+                "unsupported call of `{}` with {} arguments",
+                format_value(name),
+                arguments.len()
+            ));
+        }
         let site = match name.as_str() {
             "pickclosest" => {
-                return Ok(vec![self.add_site_per_address(&collect_strings(argument(0)?), &[])?]);
+                return Ok(vec![self.add_site_per_address(&collect_strings(argument(0)?)?, &[])?]);
             }
             "ifportup" | "ifurlup" => {
                 return self.add_probed_sites(name, argument(0)?, argument(1)?, arguments.get(2));
             }
-            "all" => self.add_site(&collect_strings(argument(0)?), 0, &[])?,
+            "all" => self.add_site(&collect_strings(argument(0)?)?, 0, &[])?,
             "pickrandom" | "pickhashed" | "pickchashed" => {
-                self.add_site(&collect_strings(argument(0)?), 1, &[])?
+                self.add_site(&collect_strings(argument(0)?)?, 1, &[])?
             }
             "pickrandomsample" => {
-                let count = if let LuaExpr::Number(count) = argument(0)? { *count as usize } else { 1 };
-                self.add_site(&collect_strings(argument(1)?), count.max(1), &[])?
+                let LuaExpr::Number(count) = argument(0)? else {
+                    return Err("the first argument of `pickrandomsample` is not a number".into());
+                };
+                self.add_site(&collect_strings(argument(1)?)?, (*count as usize).max(1), &[])?
             }
             "pickwrandom" | "pickwhashed" | "pickwchashed" | "picknamehashed" => {
                 self.add_weighted_site(argument(0)?)?
@@ -312,6 +348,9 @@ impl LuaConverter<'_> {
         values: &LuaExpr,
         options: Option<&LuaExpr>,
     ) -> Result<Vec<Vec<usize>>, String> {
+        if options.is_some_and(|options| !matches!(options, LuaExpr::Table(_))) {
+            return Err(format!("the options of `{name}` are not a table of constants"));
+        }
         let options = LuaCheckOptions::from_entries(options.map(table_entries).unwrap_or_default());
         for unknown in &options.unknown_keys {
             let message = format!(
@@ -319,7 +358,7 @@ impl LuaConverter<'_> {
                 self.entry.owner
             );
             let hint = "the option is not imported; review the health check in zones/clusters.toml";
-            self.diagnostics.push(Diagnostic::warning(self.entry.span.clone(), message).with_hint(hint));
+            self.warn(message, hint);
         }
         let (key, kind, port) = match port_or_url {
             LuaExpr::Number(port) if (1.0..=65_535.0).contains(port) => {
@@ -335,8 +374,7 @@ impl LuaConverter<'_> {
                 if http_checks::has_credentials(url) {
                     let message = format!("the credentials in the URL passed to `{name}` are not imported");
                     let hint = "add an `Authorization` header to the health check in zones/clusters.toml";
-                    self.diagnostics
-                        .push(Diagnostic::warning(self.entry.span.clone(), message).with_hint(hint));
+                    self.warn(message, hint);
                 }
                 (http_checks::check_name_from_url(url), kind, port)
             }
@@ -351,10 +389,22 @@ impl LuaConverter<'_> {
         } else {
             vec![values]
         };
+        if let Some(selector) =
+            options.backup_selector.filter(|selector| *selector != options.selector || groups.len() > 1)
+        {
+            let message = format!(
+                "the LUA record for `{}` sets `backupSelector` to `{}`, which has no exact equivalent",
+                self.entry.owner,
+                format_value(selector)
+            );
+            let hint = "if all addresses are down, steerdns answers as if all were up; to change this, set \
+                        `all_down` (see docs/routing.md)";
+            self.warn(message, hint);
+        }
         let groups = groups.into_iter().map(|group| match options.selector {
-            "pickclosest" => self.add_site_per_address(&collect_strings(group), &probes),
+            "pickclosest" => self.add_site_per_address(&collect_strings(group)?, &probes),
             selector => {
-                Ok(vec![self.add_site(&collect_strings(group), usize::from(selector != "all"), &probes)?])
+                Ok(vec![self.add_site(&collect_strings(group)?, usize::from(selector != "all"), &probes)?])
             }
         });
         groups.collect()
@@ -366,11 +416,12 @@ fn table_entries(expr: &LuaExpr) -> &[(Option<String>, LuaExpr)] {
     if let LuaExpr::Table(entries) = expr { entries } else { &[] }
 }
 
-/// Returns the value of a Lua string literal, or all strings in a Lua table at any depth.
-pub(super) fn collect_strings(expr: &LuaExpr) -> Vec<&str> {
-    match expr {
-        LuaExpr::Str(text) => vec![text],
-        LuaExpr::Table(entries) => entries.iter().flat_map(|(_, value)| collect_strings(value)).collect(),
-        _ => Vec::new(),
-    }
+/// Returns the value of a Lua string literal, or all strings in a Lua list at any depth. Fails if there is
+/// anything else, such as a function call or an undefined variable.
+fn collect_strings(expr: &LuaExpr) -> Result<Vec<&str>, String> {
+    let strings = expr.flatten_lists().into_iter().map(|item| match item {
+        LuaExpr::Str(text) => Ok(text.as_str()),
+        _ => Err("expected a list that contains only constant strings".to_owned()),
+    });
+    strings.collect()
 }

@@ -8,14 +8,19 @@ mod geoip_backend;
 mod geoip_formats;
 mod lua;
 mod lua_record;
+mod settings;
 
+use std::cell::Cell;
+use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::loader::{ImportFileLoader, resolve_relative_to};
 use super::model::{ImportModel, ImportedZone, add_service};
+use super::summary::attribute_to_name;
+use super::value::SourceValue;
 use super::{ImportFormat, bind, nsd, zonefile};
-use crate::diagnostic::{Diagnostic, SourceFile, SourceSpan};
+use crate::diagnostic::{Diagnostic, SourceFile};
 use crate::text::wording::format_value;
 use crate::zonefile::ZoneDialect;
 use crate::zonefile::normalize::ZoneSyntax;
@@ -37,6 +42,8 @@ struct PdnsImporter<'a> {
     /// The named.conf view that the operator selected.
     view: Option<&'a str>,
     loader: &'a ImportFileLoader<'a>,
+    /// Whether any zone has a LUA record.
+    has_lua_records: Cell<bool>,
 }
 
 /// Imports a pdns.conf, a named.conf, a geoip backend YAML file or a single master file, detected by content.
@@ -61,7 +68,8 @@ pub(super) fn import_file(
     } else {
         DIALECT
     };
-    let (importer, mut model) = (PdnsImporter { dialect, view, loader }, ImportModel::default());
+    let mut importer = PdnsImporter { dialect, view, loader, has_lua_records: Cell::new(false) };
+    let mut model = ImportModel::default();
     let lines = || source.text.lines().map(|line| line.trim_start_matches('\u{feff}').trim_start());
     let has_keyword = |keyword: &str| lines().any(|line| line.starts_with(keyword));
     if has_keyword("zonefile:") || has_keyword("zonesdir:") {
@@ -81,32 +89,22 @@ pub(super) fn import_file(
 impl PdnsImporter<'_> {
     /// Imports the zones and GeoIP databases that a pdns.conf names, and its ECS setting.
     fn import_pdns_conf(
-        &self,
+        &mut self,
         source: &Arc<SourceFile>,
         model: &mut ImportModel,
         diagnostics: &mut Vec<Diagnostic>,
     ) {
-        let (loader, mut files) = (self.loader, vec![source.clone()]);
-        if let Some((directory, span)) = last_setting_value(&files, "include-dir") {
-            let directory = resolve_relative_to(Path::new(&*source.path), &directory);
-            let mut warn = |reason: String| {
-                diagnostics.push(
-                    Diagnostic::warning(span.clone(), reason)
-                        .with_hint("the included settings are not imported"),
-                )
-            };
-            if !loader.is_directory(&directory) {
-                warn(format!("cannot read directory `{}`", format_value(&directory.to_string_lossy())));
-            }
-            let names = loader.file_names(&directory).into_iter().filter(|name| name.ends_with(".conf"));
-            files.extend(
-                names.filter_map(|name| loader.read_text(&directory.join(name)).map_err(&mut warn).ok()),
-            );
+        let loader = self.loader;
+        let settings = settings::load_settings(source, loader, diagnostics);
+        let text = |key: &str| settings.get_str(key).filter(|text| !text.is_empty());
+        let is_on = |key: &str| settings.get_str(key).is_some_and(|text| !matches!(text, "no" | "off"));
+        if let Some(ttl_secs) = settings.get_number::<u32>("default-ttl") {
+            self.dialect.default_ttl_secs = Some(ttl_secs);
         }
         let load_setting_file = |key: &str, diagnostics: &mut Vec<Diagnostic>| {
-            let (path, span) = last_setting_value(&files, key)?;
-            let loaded = loader.read_text(&resolve_relative_to(Path::new(&*span.source.path), &path));
-            loaded.map_err(|reason| diagnostics.push(Diagnostic::error(span, reason))).ok()
+            let span = &settings.get(key)?.span;
+            let loaded = loader.read_text(&resolve_relative_to(Path::new(&*span.source.path), text(key)?));
+            loaded.map_err(|reason| diagnostics.push(Diagnostic::error(span.clone(), reason))).ok()
         };
         if let Some(zones) = load_setting_file("bind-config", diagnostics) {
             self.import_named_conf(&zones, model, diagnostics);
@@ -114,32 +112,32 @@ impl PdnsImporter<'_> {
         if let Some(zones) = load_setting_file("geoip-zones-file", diagnostics) {
             geoip_backend::import_zones(&zones, loader, model, diagnostics);
         }
-        if ["bind-config", "geoip-zones-file"].iter().all(|key| last_setting_value(&files, key).is_none()) {
+        if text("bind-config").is_none() && text("geoip-zones-file").is_none() {
             let message = "no zones found: neither `bind-config` nor `geoip-zones-file` is set";
-            diagnostics.push(
-                Diagnostic::error(SourceSpan { source: source.clone(), range: 0..0 }, message)
-                    .with_hint(DATABASE_HINT),
-            );
+            diagnostics.push(Diagnostic::error(settings.span.clone(), message).with_hint(DATABASE_HINT));
         }
-        for (backends, span) in setting_values(&files, "launch") {
-            let unsupported =
-                backends.split([',', ' ']).filter(|backend| !["", "bind", "geoip"].contains(backend));
-            for backend in unsupported {
-                let message = format!("zones in the `{}` backend are not imported", format_value(backend));
-                diagnostics.push(Diagnostic::warning(span.clone(), message).with_hint(DATABASE_HINT));
+        if !is_on("enable-lua-records") && self.has_lua_records.get() {
+            diagnostics.push(settings.warning(
+                "`enable-lua-records` is off, so PowerDNS ignores LUA records unless a zone's metadata enables them",
+                "the LUA records are imported; delete the generated services if they must not be served",
+            ));
+        }
+        report_other_backends(&settings, diagnostics);
+        if let Some(databases) = settings.get("geoip-database-files") {
+            for entry in split_list(databases) {
+                // `mmdb:/path;language=en`
+                let path = entry.strip_prefix("mmdb:").unwrap_or(entry).split(';').next().unwrap_or_default();
+                if entry.starts_with("mmdb:") || path.ends_with(".mmdb") {
+                    model.databases.push((PathBuf::from(path), loader.exists(Path::new(path))));
+                } else {
+                    diagnostics.push(databases.reject(
+                        format!("GeoIP database `{}` is not in MaxMind DB format", format_value(path)),
+                        "the database is not imported; to use an `.mmdb` file instead, see docs/geoip.md",
+                    ));
+                }
             }
         }
-        let databases =
-            last_setting_value(&files, "geoip-database-files").map(|(paths, _)| paths).unwrap_or_default();
-        for path in databases.split([',', ' ', '\t']) {
-            // `mmdb:/path;language=en`
-            let path = path.strip_prefix("mmdb:").unwrap_or(path).split(';').next().unwrap_or_default();
-            if path.ends_with(".mmdb") {
-                model.databases.push((PathBuf::from(path), loader.exists(Path::new(path))));
-            }
-        }
-        let ecs =
-            last_setting_value(&files, "edns-subnet-processing").is_some_and(|(value, _)| value != "no");
+        let ecs = is_on("edns-subnet-processing");
         model.zones.iter_mut().flat_map(|zone| &mut zone.services).for_each(|service| service.ecs = ecs);
     }
 
@@ -188,8 +186,21 @@ impl PdnsImporter<'_> {
         let (mut zone, foreign) =
             zonefile::parse_zone(source, origin, self.dialect, directory, self.loader, diagnostics)?;
         bind::apply_journal(&mut zone, journal, self.loader, diagnostics);
+        let mut seen = HashSet::new();
         for entry in &foreign {
-            let service = lua_record::build_service(entry, diagnostics);
+            let service = attribute_to_name(&entry.owner, diagnostics, |diagnostics| {
+                lua_record::build_service(entry, diagnostics)
+            });
+            if service.is_some() && entry.type_name == "LUA" {
+                self.has_lua_records.set(true);
+                if !seen.insert((&entry.owner, entry.fields[0].to_ascii_uppercase())) {
+                    let message = format!("`{}` has several LUA records of the same type", entry.owner);
+                    let hint = "PowerDNS returns the results of all of them, but steerdns selects from their \
+                                combined addresses; review `answers` and the rules of the generated service";
+                    let warning = Diagnostic::warning(entry.span.clone(), message).with_hint(hint);
+                    diagnostics.push(warning.affecting(&entry.owner));
+                }
+            }
             zonefile::replace_entry_with_service(&mut zone, entry, service, |services, service| {
                 add_service(services, service, diagnostics)
             });
@@ -198,23 +209,20 @@ impl PdnsImporter<'_> {
     }
 }
 
-/// Returns the last value of the PowerDNS setting `key` in the configuration `files`, with its span, unless
-/// that value is empty.
-fn last_setting_value(files: &[Arc<SourceFile>], key: &str) -> Option<(String, SourceSpan)> {
-    setting_values(files, key).pop().filter(|(value, _)| !value.is_empty())
+/// Warns about each backend (source of zones) that the PowerDNS `settings` launch and that cannot be imported.
+/// The warning also covers the backend's own settings.
+fn report_other_backends(settings: &SourceValue, diagnostics: &mut Vec<Diagnostic>) {
+    let Some(launch) = settings.get("launch") else { return };
+    for backend in split_list(launch).filter(|backend| !matches!(*backend, "bind" | "geoip")) {
+        let prefix = format!("{}-", backend.replace(':', "-"));
+        let own_settings = settings.entries().iter().filter(|entry| entry.key.starts_with(&prefix));
+        own_settings.for_each(|entry| entry.value.consume());
+        let message = format!("zones in the `{}` backend are not imported", format_value(backend));
+        diagnostics.push(launch.reject(message, DATABASE_HINT));
+    }
 }
 
-/// Returns the value and span of every `key=value` or `key+=value` line in the PowerDNS configuration
-/// `files`.
-fn setting_values(files: &[Arc<SourceFile>], key: &str) -> Vec<(String, SourceSpan)> {
-    let mut found = Vec::new();
-    for source in files {
-        for (line, span) in zonefile::lines_with_spans(source) {
-            let line = line.split(" #").next().unwrap_or_default();
-            let value =
-                line.split_once('=').filter(|(line_key, _)| line_key.trim_end_matches('+').trim() == key);
-            found.extend(value.map(|(_, value)| (value.trim().to_owned(), span)));
-        }
-    }
-    found
+/// Returns the items of a pdns.conf `setting` whose value is a list, separated by commas or whitespace.
+fn split_list(setting: &SourceValue) -> impl Iterator<Item = &str> {
+    setting.as_str().unwrap_or_default().split([',', ' ', '\t']).filter(|item| !item.is_empty())
 }
