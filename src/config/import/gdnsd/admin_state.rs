@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use super::LEDGER_RULES;
 use crate::diagnostic::Diagnostic;
 use crate::import::loader::{ImportFileLoader, matches_glob};
 use crate::import::model::ImportedSite;
@@ -14,9 +15,10 @@ const DEFAULT_STATE_DIR: &str = "/var/lib/gdnsd";
 const DEFAULT_CONFIG_DIR: &str = "/etc/gdnsd";
 const STATE_FILE_NAME: &str = "admin_state";
 
-/// Overrides (`up` or `down`) by key pattern. The last matching pattern wins.
+/// Overrides (`up` or `down`) by key pattern. The last matching pattern wins. Each has its value in the file,
+/// which is consumed when the pattern matches, so that overrides without an effect are reported.
 #[derive(Default)]
-pub(super) struct GdnsdAdminState(Vec<(String, &'static str)>);
+pub(super) struct GdnsdAdminState(Vec<(String, &'static str, SourceValue)>);
 
 impl GdnsdAdminState {
     /// Loads gdnsd's `admin_state` file, which forces addresses and datacenters up or down, from `state_dir`
@@ -51,21 +53,29 @@ impl GdnsdAdminState {
                 return GdnsdAdminState::default();
             }
         };
+        loader.ledger.track(&states, &LEDGER_RULES);
         let verdict =
-            |state: &SourceValue| match state.as_str()?.split('/').next()?.to_ascii_uppercase().as_str() {
+            |state: &SourceValue| match state.peek_text()?.split('/').next()?.to_ascii_uppercase().as_str() {
                 "DOWN" => Some("down"),
                 "UP" => Some("up"),
                 _ => None,
             };
-        let entries =
-            states.entries().iter().filter_map(|entry| Some((entry.key.clone(), verdict(&entry.value)?)));
+        let entries = states
+            .entries()
+            .iter()
+            .filter_map(|entry| Some((entry.key.clone(), verdict(&entry.value)?, entry.value.clone())));
         GdnsdAdminState(entries.collect())
     }
 
     /// Returns the state, `up` or `down`, that gdnsd's `admin_state` file forces on `key`: a datacenter
     /// (`geoip/www/fra`), or an address and service type (`192.0.2.1/http`).
     pub(super) fn find_override(&self, key: &str) -> Option<&'static str> {
-        self.0.iter().rev().find(|(pattern, _)| matches_glob(key, pattern)).map(|(_, verdict)| *verdict)
+        let mut found = None;
+        for (_, verdict, value) in self.0.iter().filter(|(pattern, ..)| matches_glob(key, pattern)) {
+            value.consume();
+            found = Some(*verdict);
+        }
+        found
     }
 
     /// Forces all nodes of `sites` (address groups) up or down, as gdnsd's `admin_state` file does for the

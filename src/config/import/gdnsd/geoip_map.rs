@@ -13,6 +13,8 @@ use steerdns_core::topology::geo::location::{Continent, Country, GeoPoint, Prefi
 
 /// The keyword that replaces a datacenter list to select the nearest datacenter.
 const AUTO_KEYWORD: &str = "auto";
+/// The default of `auto_dc_limit`: how many of the nearest datacenters gdnsd tries.
+const DEFAULT_AUTO_DC_LIMIT: usize = 3;
 /// Codes that older databases use for networks outside any one country (a region, a proxy, a satellite).
 /// Current databases do not use them.
 const PSEUDO_COUNTRY_CODES: [&str; 5] = ["AP", "EU", "A1", "A2", "O1"];
@@ -79,11 +81,12 @@ impl GeoMapLevel {
 /// Returns the coordinates of `datacenter` from the `auto_dc_coords` setting of a gdnsd geoip `map`, or
 /// `None` if they are missing or invalid.
 pub(super) fn datacenter_location(map: &SourceValue, datacenter: &str) -> Option<GeoPoint> {
-    let raw = map.get("auto_dc_coords")?.get(datacenter)?.string_elements();
-    match raw.iter().filter_map(|degrees| degrees.parse().ok()).collect::<Vec<f64>>()[..] {
-        [lat, lon] => GeoPoint::new(lat, lon),
-        _ => None,
-    }
+    let coordinates = map.get("auto_dc_coords")?.get(datacenter)?;
+    let [lat, lon] = coordinates.elements() else { return None };
+    // Invalid coordinates stay unread, and are therefore reported.
+    let location = GeoPoint::new(lat.peek_text()?.parse().ok()?, lon.peek_text()?.parse().ok()?)?;
+    coordinates.consume();
+    Some(location)
 }
 
 /// Resolves the datacenters of a map to sites.
@@ -152,10 +155,12 @@ impl GeoMapRuleBuilder<'_> {
                     self.add_level_rules(&entry.value, child)
                 }
                 Ok(child) => self.add_rule(&entry.value, child),
-                Err(MapKeyError::PseudoCountry) => {}
+                Err(MapKeyError::PseudoCountry) => entry.value.consume(),
                 Err(MapKeyError::Unsupported { message, hint }) => {
-                    self.diagnostics
-                        .push(Diagnostic::warning(entry.key_span.clone(), message).with_hint(hint));
+                    entry.value.consume();
+                    self.diagnostics.push(
+                        Diagnostic::warning(entry.key_span.clone(), message).with_hint(hint).omitting(1),
+                    );
                 }
             }
         }
@@ -213,14 +218,25 @@ impl GeoMapRuleBuilder<'_> {
     /// subdivision) to the gdnsd datacenters that `value` lists in failover order, or to the nearest one if
     /// it is `auto`.
     fn add_rule(&mut self, value: &SourceValue, level: GeoMapLevel) {
-        let rule = match value.as_str() {
-            Some(AUTO_KEYWORD) => self.nearest_rule(level.to_client_match()),
-            _ => ImportedRule::from_failover_order(
-                level.to_client_match(),
-                self.ordered_sites(&value.string_elements()),
-            ),
+        let rule = if value.peek_text() == Some(AUTO_KEYWORD) {
+            value.consume();
+            self.nearest_rule(level.to_client_match())
+        } else {
+            let sites = self.ordered_sites(&self.read_datacenter_list(value));
+            ImportedRule::from_failover_order(level.to_client_match(), sites)
         };
         self.rules.push(rule);
+    }
+
+    /// Returns the datacenter names in `list`, an entry of a gdnsd geoip map. Names that the map does not
+    /// define stay unread, and are therefore reported.
+    fn read_datacenter_list<'v>(&self, list: &'v SourceValue) -> Vec<&'v str> {
+        let defined = self.map.get("datacenters").map(SourceValue::string_elements).unwrap_or_default();
+        let known = list
+            .elements()
+            .iter()
+            .filter(|name| defined.iter().any(|known| name.peek_text() == Some(*known)));
+        known.filter_map(SourceValue::as_str).collect()
     }
 
     /// Returns the indexes of the imported sites (address groups) of `datacenters`, in failover order. With
@@ -232,12 +248,27 @@ impl GeoMapRuleBuilder<'_> {
 
     /// Returns a rule that sends `clients` to the nearest datacenter with coordinates in the gdnsd geoip
     /// map's `auto_dc_coords`. The datacenters' secondary addresses are used only when all primary ones are
-    /// down.
-    fn nearest_rule(&self, clients: ClientMatch) -> ImportedRule {
+    /// down. Warns if gdnsd fails over differently.
+    fn nearest_rule(&mut self, clients: ClientMatch) -> ImportedRule {
         let coordinates = self.map.get("auto_dc_coords").map(SourceValue::entries).unwrap_or_default();
         let site_lists: Vec<Vec<usize>> =
             coordinates.iter().map(|datacenter| (self.datacenters.sites)(&datacenter.key)).collect();
         let longest = site_lists.iter().map(Vec::len).max().unwrap_or(0);
+        let limit = self.map.get_number::<usize>("auto_dc_limit").unwrap_or(DEFAULT_AUTO_DC_LIMIT);
+        if (1..coordinates.len()).contains(&limit) {
+            let message = format!(
+                "gdnsd tries only {limit} of the {} datacenters for each client (`auto_dc_limit`)",
+                coordinates.len()
+            );
+            let hint = "if those datacenters are down, steerdns fails over to the remaining ones by distance";
+            self.diagnostics.push(self.map.warning(message, hint));
+        }
+        if longest > 1 {
+            self.diagnostics.push(self.map.warning(
+                "gdnsd tries a datacenter's secondary addresses before the next-nearest datacenter",
+                "steerdns uses secondary addresses only if the primary addresses of all datacenters are down",
+            ));
+        }
         let groups =
             (0..longest).map(|tier| site_lists.iter().filter_map(|sites| sites.get(tier).copied()).collect());
         ImportedRule { clients, tiers: groups.collect(), ..ImportedRule::default() }
@@ -248,7 +279,7 @@ impl GeoMapRuleBuilder<'_> {
     fn add_network_rules(&mut self, nets: &SourceValue) {
         let mut networks: Vec<(Prefix, Vec<usize>)> = Vec::new();
         for entry in nets.entries() {
-            let sites = self.ordered_sites(&entry.value.string_elements());
+            let sites = self.ordered_sites(&self.read_datacenter_list(&entry.value));
             match Prefix::parse(&entry.key).map(unwrap_embedded_ipv4) {
                 Some(prefix) if !sites.is_empty() => networks.push((prefix, sites)),
                 _ => {
@@ -256,9 +287,11 @@ impl GeoMapRuleBuilder<'_> {
                         "network `{}` is invalid or has no usable datacenters",
                         format_value(&entry.key)
                     );
+                    entry.value.consume();
                     self.diagnostics.push(
                         Diagnostic::warning(entry.key_span.clone(), message)
-                            .with_hint("the entry is not imported"),
+                            .with_hint("the entry is not imported")
+                            .omitting(1),
                     );
                 }
             }

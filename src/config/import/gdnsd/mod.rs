@@ -12,9 +12,11 @@ mod monitors;
 mod resources;
 mod sites;
 
+use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 
 use self::resources::{GdnsdResolver, ResolvedResource};
+use super::ledger::LedgerRules;
 use super::loader::ImportFileLoader;
 use super::model::{ImportModel, ImportedService};
 use super::{global_warning, vscf, zonefile};
@@ -28,6 +30,24 @@ use steerdns_core::dns::wire::name::Name;
 
 /// The default of `zones_default_ttl`: the TTL of records without one.
 const DEFAULT_TTL_SECS: u32 = 86_400;
+
+/// The settings of gdnsd's files that need no equivalent.
+const LEDGER_RULES: LedgerRules = LedgerRules {
+    irrelevant: &[
+        (
+            "/options/listen /options/dns_port /options/*_threads /options/tcp_* /options/udp_* /options/run_dir \
+             /options/state_dir /options/lock_mem /options/username /options/disable_tcp_dso /plugins/extmon \
+             /service_types/*/max_proc",
+            "listen addresses and process settings",
+        ),
+        ("/options/http_* /options/log_stats", "logging and administration settings"),
+        (
+            "/options/zones_strict_* /options/disable_text_autosplit /plugins/geoip/undefined_datacenters_ok",
+            "validation settings",
+        ),
+    ],
+    unset_values: &[],
+};
 
 /// Imports a gdnsd configuration. `config` is the path of the `config` file or of its directory.
 pub(super) fn import_file(
@@ -48,6 +68,7 @@ pub(super) fn import_file(
             return ImportModel::default();
         }
     };
+    loader.ledger.track(&root, &LEDGER_RULES);
     root.warn_non_integers(&["zones_default_ttl", "interval", "timeout", "port"], diagnostics);
     let directory = parent_directory(&config).join("zones");
     let names = loader.file_names(&directory);
@@ -66,13 +87,17 @@ pub(super) fn import_file(
     };
     let mut resources = GdnsdResolver::new(&root, &config, loader, diagnostics);
     let mut model = ImportModel::default();
+    let mut reported = HashMap::new();
     for name in names {
         // File names cannot contain the slashes of RFC 2317 zones, so gdnsd uses `@`.
         let Ok(origin) = Name::parse(&name.replace('@', "/"), Some(&Name::root())) else {
-            diagnostics.push(global_warning(format!(
-                "file `{}` is not imported: its name is not a valid zone name",
-                format_value(&name)
-            )));
+            diagnostics.push(
+                global_warning(format!(
+                    "file `{}` is not imported: its name is not a valid zone name",
+                    format_value(&name)
+                ))
+                .omitting(1),
+            );
             continue;
         };
         let path = directory.join(&name);
@@ -81,7 +106,8 @@ pub(super) fn import_file(
             // A subdirectory may hold files that the zones include.
             Err(_) if loader.is_directory(&path) => continue,
             Err(reason) => {
-                diagnostics.push(global_warning(format!("zone `{origin}` is not imported: {reason}")));
+                diagnostics
+                    .push(global_warning(format!("zone `{origin}` is not imported: {reason}")).omitting(1));
                 continue;
             }
         };
@@ -91,7 +117,19 @@ pub(super) fn import_file(
             continue;
         };
         for entry in &dynamic_entries {
-            let service = build_service(entry, &mut resources, diagnostics);
+            let mut new_diagnostics = Vec::new();
+            let service = build_service(entry, &mut resources, &mut new_diagnostics);
+            // Names that share a resource also share the warnings about it.
+            for diagnostic in new_diagnostics {
+                let location =
+                    diagnostic.span.as_ref().map(|span| (span.source.path.clone(), span.range.start));
+                let index =
+                    *reported.entry((location, diagnostic.message.clone())).or_insert(diagnostics.len());
+                if index == diagnostics.len() {
+                    diagnostics.push(diagnostic);
+                }
+                diagnostics[index].import_effect.names.push(entry.owner.clone());
+            }
             zonefile::replace_entry_with_service(&mut zone, entry, service, Vec::push);
         }
         model.zones.push(zone);
@@ -108,6 +146,12 @@ fn build_service(
     diagnostics: &mut Vec<Diagnostic>,
 ) -> Option<ImportedService> {
     let reference = entry.fields.first().map(String::as_str).unwrap_or_default();
+    if entry.fields.len() > 1 {
+        let message =
+            format!("the {} record for `{}` has more than one resource", entry.type_name, entry.owner);
+        let warning = Diagnostic::warning(entry.span.clone(), message).omitting(1);
+        diagnostics.push(warning.with_hint("only the first resource is imported"));
+    }
     let ResolvedResource { name, sites, rules, ecs, state_change_secs } =
         resources.resolve_reference(reference, &entry.span, diagnostics)?;
     Some(ImportedService {

@@ -17,16 +17,23 @@ pub(super) fn convert_service_type(
     diagnostics: &mut Vec<Diagnostic>,
 ) -> Option<ImportedProbe> {
     let type_name = name.as_str()?;
-    // `up` and `down` are built in.
-    let service_type = types.and_then(|types| types.get(type_name))?;
+    let Some(service_type) = types.and_then(|types| types.get(type_name)) else {
+        if !matches!(type_name, "up" | "down") {
+            let message = format!("service type {} is not defined", name.describe());
+            diagnostics
+                .push(name.reject(message, "the service type is not imported; add a health check manually"));
+        }
+        return None;
+    };
     let unsupported = |problem: &str, hint: &str| {
         let diagnostic = service_type
-            .warning(format!("service type `{}` is not imported: {problem}", format_value(type_name)), hint);
+            .reject(format!("service type `{}` is not imported: {problem}", format_value(type_name)), hint);
         Some(diagnostic)
     };
     let seconds = |key, default| service_type.get_number::<u64>(key).unwrap_or(default).clamp(1, 255);
     let interval = seconds("interval", 10);
-    let timeout = service_type.get_number::<f64>("timeout").filter(|timeout| (0.05..=60.0).contains(timeout));
+    let timeout = service_type.get_number::<f64>("timeout").filter(|timeout| timeout.is_finite());
+    let timeout = timeout.map(|timeout| timeout.clamp(0.05, 255.0));
     let mut port = service_type.get_number::<u16>("port");
     let (kind, warning) = match service_type.get_str("plugin").unwrap_or_default() {
         "http_status" => {
@@ -80,16 +87,41 @@ pub(super) fn convert_service_type(
     Some(ImportedProbe { check, span: service_type.span.clone(), detection_time })
 }
 
+/// Returns whether the gdnsd service type (a monitor definition) called `name` in `types` reports every address
+/// as down without probing it: the built-in `down`, the `null` plugin, or the `static` plugin with that state.
+pub(super) fn is_always_down(types: Option<&SourceValue>, name: &str) -> bool {
+    let Some(service_type) = types.and_then(|types| types.get(name)) else { return name == "down" };
+    match service_type.get_str("plugin") {
+        Some("null") => true,
+        Some("static") => {
+            service_type.get_str("state").is_some_and(|state| state.eq_ignore_ascii_case("down"))
+        }
+        _ => false,
+    }
+}
+
 /// Converts a gdnsd service type (a monitor definition) that uses the `http_status` plugin into the settings
 /// of an HTTP health check.
 fn convert_http_status(service_type: &SourceValue) -> HttpCheck {
-    let codes = service_type.get("ok_codes").map(SourceValue::string_elements).unwrap_or_default();
-    let codes: Vec<(u16, u16)> =
-        codes.iter().filter_map(|code| code.parse().ok()).map(|code: u16| (code, code)).collect();
+    // Invalid values stay unread, and are therefore reported.
+    let is_status = |code: &&SourceValue| {
+        code.peek_text()
+            .and_then(|text| text.parse::<u16>().ok())
+            .is_some_and(|code| (100..600).contains(&code))
+    };
+    let codes = service_type.get("ok_codes").map(SourceValue::elements).unwrap_or_default().iter();
+    let codes: Vec<(u16, u16)> = codes
+        .filter(is_status)
+        .filter_map(SourceValue::parse_number::<u16>)
+        .map(|code| (code, code))
+        .collect();
+    let path = service_type
+        .get("url_path")
+        .filter(|path| path.peek_text().is_some_and(|text| text.starts_with('/')));
     HttpCheck {
         version: HttpVersion::Http1,
         method: HttpMethod::Get,
-        path: service_type.get_str("url_path").filter(|path| path.starts_with('/')).unwrap_or("/").into(),
+        path: path.and_then(SourceValue::as_str).unwrap_or("/").into(),
         host: service_type.get_str("vhost").map(Into::into),
         headers: Vec::new(),
         status: if codes.is_empty() { vec![(200, 200)] } else { codes },

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use super::admin_state::GdnsdAdminState;
-use super::geoip_map;
 use super::sites::{GdnsdSiteParser, MAX_REFERENCE_DEPTH};
+use super::{LEDGER_RULES, geoip_map};
 use crate::diagnostic::{Diagnostic, SourceSpan};
 use crate::import::loader::ImportFileLoader;
 use crate::import::merge::SiteRouting;
@@ -38,8 +38,8 @@ pub(super) struct GdnsdResolver<'a> {
     databases: BTreeMap<PathBuf, bool>,
     /// The number of datacenters visited for the name being resolved.
     datacenter_visits: usize,
-    /// Resources whose diagnostics were already reported, so that later names do not repeat them.
-    reported: Vec<String>,
+    /// Whether gdnsd uses EDNS Client Subnet, unless a map turns it off.
+    uses_ecs: bool,
 }
 
 impl<'a> GdnsdResolver<'a> {
@@ -60,7 +60,9 @@ impl<'a> GdnsdResolver<'a> {
             loader,
             databases: BTreeMap::new(),
             datacenter_visits: 0,
-            reported: Vec::new(),
+            uses_ecs: root.get("options").is_none_or(|options| {
+                options.get("edns_client_subnet").is_none() || options.is_enabled("edns_client_subnet")
+            }),
         }
     }
 
@@ -80,33 +82,25 @@ impl<'a> GdnsdResolver<'a> {
         diagnostics: &mut Vec<Diagnostic>,
     ) -> Option<ResolvedResource> {
         let (plugin, resource) = reference.split_once('!').unwrap_or((reference, ""));
-        let (resource, only_datacenter) = match resource.split_once('/') {
-            Some((resource, datacenter)) => (resource, Some(datacenter)),
-            None => (resource, None),
-        };
-        let mut new_diagnostics = Vec::new();
-        let mut ecs = true;
+        let (resource, only_datacenter) = split_datacenter(resource);
+        let mut ecs = self.uses_ecs;
         self.datacenter_visits = 0;
-        let routing =
-            self.resolve_resource(plugin, resource, only_datacenter, &mut ecs, 0, &mut new_diagnostics);
-        if !self.reported.iter().any(|reported| reported == reference) {
-            diagnostics.append(&mut new_diagnostics);
-            self.reported.push(reference.to_owned());
-        }
+        let routing = self.resolve_resource(plugin, resource, only_datacenter, &mut ecs, 0, diagnostics);
         let Some(SiteRouting { sites, rules }) = routing else {
             let message = format!(
                 "resource `{}` is not defined, or its plugin generates addresses dynamically",
                 format_value(reference)
             );
             let hint = "the record is not imported; add static A or AAAA records to the zone file";
-            diagnostics.push(Diagnostic::warning(span.clone(), message).with_hint(hint));
+            diagnostics.push(Diagnostic::warning(span.clone(), message).with_hint(hint).omitting(1));
             return None;
         };
         if sites.iter().all(|site| site.nodes.is_empty()) {
             let message = format!("resource `{}` has no usable addresses", format_value(reference));
             diagnostics.push(
                 Diagnostic::warning(span.clone(), message)
-                    .with_hint("the record is not imported; define the service and its clusters manually"),
+                    .with_hint("the record is not imported; define the service and its clusters manually")
+                    .omitting(1),
             );
             return None;
         }
@@ -145,29 +139,33 @@ impl<'a> GdnsdResolver<'a> {
             return Some(SiteRouting::from_failover_order(sites));
         }
         let value = plugin_config.get("resources")?.get(resource)?;
-        let map = value.get_str("map").filter(|_| plugin == "geoip");
+        // A resource inherits the settings of its plugin.
+        let scope_of = |key: &str| if value.get(key).is_some() { value } else { plugin_config };
+        let map = if plugin == "geoip" { scope_of("map").get_str("map") } else { None };
         let map = map.and_then(|name| Some((name, plugin_config.get("maps")?.get(name)?)));
         let datacenters = map
-            .map_or(value, |(_, map)| map)
+            .map_or(scope_of("datacenters"), |(_, map)| map)
             .get("datacenters")
             .map(SourceValue::string_elements)
             .unwrap_or_default();
         let mut routing = SiteRouting::default();
         let mut sites_by_datacenter: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
-        let skips_first = value.is_enabled("skip_first") || plugin_config.is_enabled("skip_first");
+        let skips_first = scope_of("skip_first").is_enabled("skip_first");
         let is_skipped = |index: usize| {
             map.is_none() && only_datacenter.is_none() && skips_first && index == 0 && datacenters.len() > 1
         };
         for (index, datacenter) in datacenters.iter().enumerate() {
-            if only_datacenter.is_some_and(|only_datacenter| only_datacenter != *datacenter)
-                || is_skipped(index)
-            {
+            if only_datacenter.is_some_and(|only_datacenter| only_datacenter != *datacenter) {
                 continue;
             }
-            let Some(dcmap_entry) = value.get("dcmap").and_then(|dcmap_entry| dcmap_entry.get(datacenter))
+            let Some(dcmap_entry) = scope_of("dcmap").get("dcmap").and_then(|dcmap| dcmap.get(datacenter))
             else {
                 continue;
             };
+            if is_skipped(index) {
+                dcmap_entry.consume();
+                continue;
+            }
             let first = routing.sites.len();
             let mut inner = match self.resolve_nested(dcmap_entry, ecs, depth, diagnostics) {
                 Some(inner) if map.is_none() || inner.is_client_independent() => inner,
@@ -212,6 +210,7 @@ impl<'a> GdnsdResolver<'a> {
         diagnostics: &mut Vec<Diagnostic>,
     ) -> Option<SiteRouting> {
         let (plugin, resource) = value.as_str()?.trim_start_matches('%').split_once('!')?;
+        let (resource, only_datacenter) = split_datacenter(resource);
         self.datacenter_visits += 1;
         // Resources can refer to each other in a cycle, several times each, which would multiply the
         // datacenters.
@@ -219,7 +218,7 @@ impl<'a> GdnsdResolver<'a> {
             && depth < MAX_REFERENCE_DEPTH
             && self.datacenter_visits < MAX_DATACENTER_VISITS;
         if can_follow {
-            self.resolve_resource(plugin, resource, None, ecs, depth + 1, diagnostics)
+            self.resolve_resource(plugin, resource, only_datacenter, ecs, depth + 1, diagnostics)
         } else {
             None
         }
@@ -228,7 +227,7 @@ impl<'a> GdnsdResolver<'a> {
     /// Returns the name of the geoip map that a gdnsd resource uses, if any. Several resources can share a
     /// map.
     fn map_name(&self, plugin: &str, resource: &str) -> Option<&'a str> {
-        self.plugins?.get(plugin)?.get("resources")?.get(resource)?.get_str("map")
+        self.plugins?.get(plugin)?.get("resources")?.get(resource)?.peek_str("map")
     }
 
     /// Returns a parser that converts gdnsd plugin values into sites (address groups). It borrows this
@@ -251,7 +250,14 @@ impl<'a> GdnsdResolver<'a> {
         let loaded = source.map_err(|reason| Diagnostic::error(nets.span.clone(), reason));
         loaded
             .and_then(|source| vscf::parse_vscf(&source, self.loader))
+            .inspect(|nets| self.loader.ledger.track(nets, &LEDGER_RULES))
             .map_err(|diagnostic| diagnostics.push(diagnostic))
             .ok()
     }
+}
+
+/// Splits the name of a gdnsd resource, such as `www` or `www/fra`, into the resource and the only datacenter
+/// to use, if it has one.
+fn split_datacenter(name: &str) -> (&str, Option<&str>) {
+    name.split_once('/').map_or((name, None), |(resource, datacenter)| (resource, Some(datacenter)))
 }

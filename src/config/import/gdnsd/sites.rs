@@ -7,14 +7,19 @@ use super::monitors;
 use crate::diagnostic::Diagnostic;
 use crate::import::model::{ImportedNode, ImportedProbe, ImportedSite, add_node};
 use crate::import::value::{SourceContent, SourceEntry, SourceValue};
+use crate::text::wording::format_value;
 use steerdns_core::dns::wire::name::Name;
 use steerdns_core::topology::cluster::IpFamily;
 
 /// Keys that are parameters rather than address labels. Nested values inherit them.
 const PARAMETER_KEYS: [&str; 6] =
     ["plugin", "service_types", "up_thresh", "ignore_health", "multi", "skip_first"];
-/// The built-in service type for addresses that are always down.
-const DOWN_SERVICE_TYPE: &str = "down";
+/// The plugins whose resources consist of addresses or hostnames.
+const ADDRESS_PLUGINS: [&str; 4] = ["multifo", "weighted", "simplefo", "static"];
+/// The highest weight that gdnsd accepts.
+const MAX_WEIGHT: u32 = (1 << 20) - 1;
+/// The default of `up_thresh`: the fraction of a resource that must be up.
+const DEFAULT_UP_THRESHOLD: f64 = 0.5;
 /// The longest chain of resource references that is followed. gdnsd does not detect loops.
 pub(super) const MAX_REFERENCE_DEPTH: usize = 8;
 
@@ -40,9 +45,21 @@ impl GdnsdSiteParser<'_, '_> {
     ) -> Vec<ImportedSite> {
         let scopes: Vec<&SourceValue> = std::iter::once(value).chain(outer.iter().copied()).collect();
         let inherited = scopes.iter().find_map(|scope| scope.get_str("plugin")).unwrap_or("multifo");
-        let plugin = if plugin.is_empty() { inherited } else { plugin };
-        if let Some(text) = value.as_str().filter(|text| text.contains('!')) {
+        let reference = value.as_str().filter(|text| text.contains('!'));
+        let plugin = match (plugin, reference, &value.content) {
+            ("", Some(_), _) | ("", _, SourceContent::Table(_)) => inherited,
+            // A datacenter that is only an address or a list does not inherit the plugin.
+            ("", ..) => "multifo",
+            _ => plugin,
+        };
+        if let Some(text) = reference {
             return self.resolve_reference(text.trim_start_matches('%'), plugin, value, name, depth);
+        }
+        if !ADDRESS_PLUGINS.contains(&plugin) {
+            let message =
+                format!("`{}` uses the unsupported plugin `{}`", format_value(name), format_value(plugin));
+            self.diagnostics
+                .push(value.warning(message, "its addresses are imported as if it used `multifo`"));
         }
         let mut site = ImportedSite { name: name.into(), ..ImportedSite::default() };
         let mut secondary = ImportedSite { name: format!("{name}-secondary"), ..ImportedSite::default() };
@@ -67,24 +84,40 @@ impl GdnsdSiteParser<'_, '_> {
                 }
             }
         }
+        let scope_of = |key: &str| find_parameter_scope(key, &parts, &scopes);
         if plugin == "weighted" {
-            let multi = scopes.iter().find(|scope| scope.get("multi").is_some());
+            let is_multi = scope_of("multi").is_some_and(|scope| scope.is_enabled("multi"));
             // gdnsd answers one name at a time, whatever `multi` says.
-            site.max_answers =
-                if site.target().is_none() && multi.is_some_and(|scope| scope.is_enabled("multi")) {
-                    self.average_multi_answers(&site, value)
-                } else {
-                    1
-                };
+            site.max_answers = if is_multi && site.target().is_none() {
+                self.average_multi_answers(&site, value)
+            } else {
+                1
+            };
         }
-        let types = parts.iter().chain(&scopes).find_map(|scope| scope.get("service_types"));
+        let types = scope_of("service_types").and_then(|scope| scope.get("service_types"));
         for current in [&mut site, &mut secondary] {
             self.apply_service_types(current, types.map(SourceValue::elements).unwrap_or_default());
         }
+        if scope_of("ignore_health").is_some_and(|scope| scope.is_enabled("ignore_health")) {
+            let message = format!(
+                "`{}` sets `ignore_health`, so gdnsd also returns addresses that are down",
+                format_value(name)
+            );
+            self.diagnostics.push(value.warning(message, "steerdns removes unhealthy nodes from rotation"));
+        }
+        let threshold = scope_of("up_thresh").and_then(|scope| scope.get_number::<f64>("up_thresh"));
         if !site.probes.is_empty() && plugin != "simplefo" {
-            let threshold =
-                parts.iter().chain(&scopes).find_map(|scope| scope.get_number::<f64>("up_thresh"));
-            site.min_nodes = min_healthy_nodes(&site, threshold.unwrap_or(0.5));
+            let threshold = threshold.unwrap_or(DEFAULT_UP_THRESHOLD);
+            let (min_nodes, is_exact) = min_healthy_nodes(&site, threshold, plugin);
+            site.min_nodes = min_nodes;
+            if !is_exact {
+                let message = format!(
+                    "`{}` fails over by the weight of its healthy addresses (`up_thresh`), but steerdns counts nodes",
+                    format_value(name)
+                );
+                let hint = format!("imported as `min_nodes = {min_nodes}`; review it in zones/clusters.toml");
+                self.diagnostics.push(value.warning(message, hint));
+            }
         }
         if secondary.nodes.is_empty() { vec![site] } else { vec![site, secondary] }
     }
@@ -117,7 +150,7 @@ impl GdnsdSiteParser<'_, '_> {
                      too deeply, or uses the `geoip` or `metafo` plugin",
                     value.describe()
                 );
-                self.diagnostics.push(value.warning(
+                self.diagnostics.push(value.reject(
                     message,
                     "the datacenter is not imported; define a cluster for it manually, and add the \
              cluster to the policy",
@@ -128,7 +161,7 @@ impl GdnsdSiteParser<'_, '_> {
     }
 
     /// Converts the gdnsd service `types` (its monitors) into health checks of `site`. Also forces nodes up
-    /// or down as gdnsd's admin state or its `down` service type does.
+    /// or down as gdnsd's admin state or a service type that is always down does.
     fn apply_service_types(&mut self, site: &mut ImportedSite, types: &[SourceValue]) {
         for name in types {
             let type_name = name.as_str().unwrap_or_default();
@@ -136,8 +169,7 @@ impl GdnsdSiteParser<'_, '_> {
             let is_new = |probe: &ImportedProbe| site.probes.iter().all(|other| other.check != probe.check);
             let probe = probe.filter(is_new);
             site.probes.extend(probe);
-            let is_always_down = type_name == DOWN_SERVICE_TYPE
-                && self.service_types.is_none_or(|types| types.get(DOWN_SERVICE_TYPE).is_none());
+            let is_always_down = monitors::is_always_down(self.service_types, type_name);
             for node in &mut site.nodes {
                 let admin_override = node
                     .addresses
@@ -145,7 +177,9 @@ impl GdnsdSiteParser<'_, '_> {
                     .find_map(|ip| self.admin_state.find_override(&format!("{ip}/{type_name}")));
                 node.override_state = match admin_override {
                     Some(verdict) => Some((verdict, "gdnsd's admin_state".into())),
-                    None if is_always_down => Some(("down", "`service_types => down` in gdnsd".into())),
+                    None if is_always_down => {
+                        Some(("down", format!("`service_types => {type_name}` in gdnsd")))
+                    }
                     None => node.override_state.take(),
                 };
             }
@@ -179,7 +213,12 @@ impl GdnsdSiteParser<'_, '_> {
     fn add_weighted_group(&mut self, nodes: &mut Vec<ImportedNode>, label: &str, group: &[SourceEntry]) {
         let mut members = Vec::new();
         group.iter().for_each(|entry| self.parse_and_add_node(&mut members, &entry.key, &entry.value));
-        let weight = members.iter().map(|node| node.weight).sum();
+        for target in members.extract_if(.., |node| node.target.is_some()).filter_map(|node| node.target) {
+            let message = format!("expected an IP address in a weighted group, found `{}`", target.name);
+            let warning = Diagnostic::warning(target.span, message).with_hint("the value is not imported");
+            self.diagnostics.push(warning.omitting(1));
+        }
+        let weight = members.iter().map(|node| node.weight).fold(0, u32::saturating_add);
         let addresses = members.into_iter().flat_map(|node| node.addresses).collect();
         nodes.push(ImportedNode {
             name: label.into(),
@@ -194,7 +233,7 @@ impl GdnsdSiteParser<'_, '_> {
     /// under the name `label`, less any suffix such as `_v6`. Warns if it is invalid.
     fn parse_and_add_node(&mut self, nodes: &mut Vec<ImportedNode>, label: &str, value: &SourceValue) {
         let [address, weight @ ..] = value.elements() else { return };
-        let weight = weight.first().and_then(|weight| weight.as_str()?.parse().ok()).unwrap_or(1);
+        let weight = weight.first().map_or(1, |weight| self.parse_weight(weight));
         // `lb01` and `lb01_v6` are the two address families of one machine.
         let name =
             ["_v4", "_v6", ".v4", ".v6", "-v4", "-v6"].iter().find_map(|suffix| label.strip_suffix(suffix));
@@ -202,24 +241,93 @@ impl GdnsdSiteParser<'_, '_> {
         let text = address.as_str().unwrap_or_default();
         if let Ok(ip) = text.parse::<IpAddr>() {
             add_node(nodes, ImportedNode { weight, ..ImportedNode::new(name, ip) });
-        } else if let Ok(target) = Name::parse(text, Some(&Name::root())) {
+        } else if let Some(target) = parse_hostname(text) {
             add_node(
                 nodes,
                 ImportedNode { weight, ..ImportedNode::from_hostname(name, target, address.span.clone()) },
             );
         } else {
             let message = format!("expected an IP address or a hostname, found {}", address.describe());
-            self.diagnostics.push(address.warning(message, "the value is not imported"));
+            self.diagnostics.push(address.reject(message, "the value is not imported"));
+            value.consume();
         }
     }
+
+    /// Parses the weight of an address in gdnsd's `weighted` plugin. Warns if it is invalid, and returns the
+    /// maximum for a number that is too large, or else 1.
+    fn parse_weight(&mut self, value: &SourceValue) -> u32 {
+        let text = value.as_str().unwrap_or_default();
+        if let Some(weight) = text.parse::<u32>().ok().filter(|weight| *weight <= MAX_WEIGHT) {
+            return weight;
+        }
+        let is_too_large = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
+        let weight = if is_too_large { MAX_WEIGHT } else { 1 };
+        let message =
+            format!("invalid weight: expected an integer up to {MAX_WEIGHT}, found {}", value.describe());
+        self.diagnostics.push(value.warning(message, format!("a weight of {weight} is used instead")));
+        weight
+    }
+}
+
+/// Parses a CNAME target in a gdnsd resource. Returns `None` for a single word or a mistyped IP address, even
+/// though those are valid domain names.
+fn parse_hostname(text: &str) -> Option<Name> {
+    let (_, last_label) =
+        text.trim_end_matches('.').rsplit_once('.').or_else(|| Some(("", text.strip_suffix('.')?)))?;
+    let is_hostname = !text.contains([':', '/']) && !last_label.bytes().all(|byte| byte.is_ascii_digit());
+    Name::parse(text, Some(&Name::root())).ok().filter(|_| is_hostname)
+}
+
+/// Returns the table that sets the parameter `key` for a gdnsd resource: the first of its `parts` (the sections
+/// for each address family) that does, or else the first of the enclosing `scopes`.
+///
+/// One value applies to both families. A different value in the other part stays unread, and is therefore
+/// reported.
+fn find_parameter_scope<'v>(
+    key: &str,
+    parts: &[&'v SourceValue],
+    scopes: &[&'v SourceValue],
+) -> Option<&'v SourceValue> {
+    let scope = parts.iter().chain(scopes).copied().find(|scope| scope.get(key).is_some())?;
+    let texts = |value: &'v SourceValue| value.elements().iter().map(SourceValue::peek_text);
+    let chosen = scope.get(key)?;
+    for other in parts.iter().copied().filter_map(|part| part.get(key)) {
+        if !std::ptr::eq(other, chosen) && texts(other).eq(texts(chosen)) {
+            other.consume();
+        }
+    }
+    Some(scope)
 }
 
 /// Returns how many nodes must be up for `site` (an address group) to count as up: the fraction `threshold`
 /// (gdnsd's `up_thresh`) of its IPv4 or IPv6 nodes, whichever are fewer.
-fn min_healthy_nodes(site: &ImportedSite, threshold: f64) -> usize {
-    let node_count = |family| site.nodes.iter().filter(|node| node.address_count(family) > 0).count();
-    let counts = IpFamily::ALL.map(node_count).into_iter().filter(|count| *count > 0);
-    let min_nodes =
-        counts.map(|count| (threshold.clamp(0.0, 1.0) * count as f64 - 1e-9).ceil() as usize).min();
-    min_nodes.unwrap_or(1).max(1)
+///
+/// If the gdnsd `plugin` is `weighted`, the fraction applies to the sum of the weights. The second result is
+/// `false` if gdnsd's decision then depends on which nodes are up, and not only on how many.
+fn min_healthy_nodes(site: &ImportedSite, threshold: f64, plugin: &str) -> (usize, bool) {
+    let required = |total: f64| (threshold.clamp(0.0, 1.0) * total - 1e-9).ceil();
+    let (mut counts, mut is_exact) = (Vec::new(), true);
+    for family in IpFamily::ALL {
+        let nodes = site.nodes.iter().filter(|node| node.address_count(family) > 0);
+        let mut weights: Vec<f64> =
+            nodes.map(|node| if plugin == "weighted" { f64::from(node.weight) } else { 1.0 }).collect();
+        if weights.is_empty() {
+            continue;
+        }
+        let required_weight = required(weights.iter().sum());
+        let count_needed = |weights: &[f64]| {
+            let sums = weights.iter().scan(0.0_f64, |sum, weight| {
+                *sum += *weight;
+                Some(*sum)
+            });
+            1 + sums.take_while(|sum| *sum < required_weight).count()
+        };
+        weights.sort_by(f64::total_cmp);
+        let most = count_needed(&weights);
+        weights.reverse();
+        let fewest = count_needed(&weights);
+        is_exact &= fewest == most;
+        counts.push((required(weights.len() as f64) as usize).clamp(fewest, most));
+    }
+    (counts.into_iter().min().unwrap_or(1), is_exact)
 }
