@@ -1,6 +1,8 @@
 //! Compares imported configurations with the original servers: the same queries from clients in all countries
 //! must get the same addresses.
 
+mod failover;
+
 use std::collections::BTreeSet;
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
@@ -87,8 +89,15 @@ fn copy_sample_config(source: &str, database_path: &str, replacements: &[(&str, 
     directory
 }
 
-/// Imports `files` and returns an in-process server with all nodes up.
+/// Imports `files`, which refer to a GeoIP database, and returns an in-process server with all nodes up.
 fn import_and_start(peer: ImportFormat, files: &[PathBuf]) -> SimServer {
+    let server = start_imported(peer, files);
+    assert_eq!(server.geography.databases.len(), 1, "both servers use the same GeoIP database");
+    server
+}
+
+/// Imports `files` and returns an in-process server with all nodes up.
+fn start_imported(peer: ImportFormat, files: &[PathBuf]) -> SimServer {
     let imported = import_config(
         peer,
         files,
@@ -101,7 +110,6 @@ fn import_and_start(peer: ImportFormat, files: &[PathBuf]) -> SimServer {
     let mut texts = MemoryFiles::default();
     imported.files.iter().for_each(|(path, text)| texts.insert(path.to_str().unwrap(), text));
     let mut server = SimServer::start(&texts).unwrap();
-    assert_eq!(server.geography.databases.len(), 1, "both servers use the same GeoIP database");
     server.bring_all_up();
     server
 }

@@ -10,6 +10,8 @@ mod octodns;
 mod pdns;
 mod relocated_paths;
 mod route53;
+mod server_accounting;
+mod server_misreads;
 mod terraform;
 mod unsupported;
 
@@ -92,10 +94,16 @@ fn import_in_memory(source: ImportFormat, files: &[(&str, &str)]) -> Result<Impo
     } else {
         &inputs[..1]
     };
+    // gdnsd finds its zones by listing a directory.
+    let list_dir = |directory: &Path| -> std::io::Result<Vec<String>> {
+        let is_listed = source == ImportFormat::Gdnsd && directory.ends_with("zones");
+        let zones = files.iter().filter_map(|(name, _)| name.strip_prefix("zones/"));
+        Ok(zones.filter(|_| is_listed).map(String::from).collect())
+    };
     import_config(
         source,
         inputs,
-        FileSystem { read_file: &read_file, list_dir: &|_| Ok(Vec::new()) },
+        FileSystem { read_file: &read_file, list_dir: &list_dir },
         &default_options(),
     )
 }

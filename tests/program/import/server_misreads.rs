@@ -1,0 +1,288 @@
+//! Tests input for the gdnsd, PowerDNS, Knot, BIND and NSD importers that is easy to read differently from the
+//! original server.
+
+use steerdns_config::diagnostic::Diagnostic;
+use steerdns_config::import::{ImportFormat, ImportOutput};
+
+use super::{
+    CLIENT_DE, CLIENT_US, ZONE_HEADER, assert_answers, assert_contains_all, generated_file, import_in_memory,
+    query_records, resolve_name, serve_imported,
+};
+
+type ImportResult = Result<ImportOutput, Vec<Diagnostic>>;
+
+/// Returns the messages of a successful import's diagnostics, one per line.
+fn messages(imported: &ImportResult) -> String {
+    let diagnostics = &imported.as_ref().unwrap().diagnostics;
+    diagnostics.iter().map(|diagnostic| diagnostic.message.as_str()).collect::<Vec<_>>().join("\n")
+}
+
+/// Imports a zone with one LUA record of type A for each (name, Lua code).
+fn import_lua(records: &[(&str, &str)]) -> ImportResult {
+    let lines: Vec<String> =
+        records.iter().map(|(name, code)| format!("{name} LUA A \"{code}\"\n")).collect();
+    let zone = format!("$ORIGIN example.com.\n{ZONE_HEADER}{}", lines.concat());
+    import_in_memory(ImportFormat::Pdns, &[("example.com.zone", &zone)])
+}
+
+/// Imports a LUA record for `www` that returns 192.0.2.1 if `condition` is true, and otherwise 192.0.2.2.
+fn import_lua_condition(condition: &str) -> ImportResult {
+    import_lua(&[("www", &format!(";if {condition} then return '192.0.2.1' end return '192.0.2.2'"))])
+}
+
+/// Imports a gdnsd `config` with a zone in which `www` refers to `resource`.
+fn import_gdnsd(config: &str, resource: &str) -> ImportResult {
+    let zone = format!("{ZONE_HEADER}www DYNA {resource}\n");
+    import_in_memory(ImportFormat::Gdnsd, &[("config", config), ("zones/example.com", &zone)])
+}
+
+#[test]
+fn knot_file_patterns_need_no_quotes() {
+    for (pattern, file) in [
+        ("%s.zone", "example.com.zone"),
+        ("%s.zone   # one per zone", "example.com.zone"),
+        ("%s", "example.com"),
+        ("\"%l[0]/%c[0-1]/%s\"", "com/ex/example.com"),
+        ("%%%s", "%example.com"),
+        ("@db", "@db"),
+        ("null", "null"),
+        ("'%s.zone'", "example.com.zone"),
+    ] {
+        let config = format!(
+            "template:\n  - id: default\n    storage: .\n    file: {pattern}\nzone:\n  - domain: Example.COM.\n"
+        );
+        let imported = import_in_memory(ImportFormat::Knot, &[("knot.conf", &config), (file, ZONE_HEADER)]);
+        assert!(generated_file(&imported, "example.com.zone").contains("192.0.2.53"), "{pattern}");
+        assert_eq!(messages(&imported), "", "{pattern}");
+    }
+}
+
+#[test]
+fn knot_geoip_entries_match_the_same_clients_or_are_reported() {
+    let config = "server:\n  edns-client-subnet: on\nmod-geoip:\n  - id: m\n    config-file: m.conf\n    \
+        geodb-key: [ continent/code, country/iso_code ]\n\
+        zone:\n  - domain: example.com\n    storage: .\n    module: mod-geoip/m\n";
+    let entries = "geo.example.com:
+  - geo: *;DE
+    A: 192.0.2.1
+  - geo: NA;US;CA
+    A: 192.0.2.3
+  - A: 192.0.2.4
+  - geo: *;*
+    A: 192.0.2.2
+net.example.com:
+  - net: ::/0
+    A: 192.0.2.6
+  - net: 0.0.0.0/0
+    A: 192.0.2.4
+mixed.example.com:
+  - geo: *;DE
+    A: 192.0.2.1
+  - weight: 1
+    A: 192.0.2.2
+relative:
+  - geo: *
+    A: 192.0.2.1
+";
+    let files = [("knot.conf", config), ("m.conf", entries), ("example.com.zone", ZONE_HEADER)];
+    let (sim, diagnostics) = serve_imported(import_in_memory(ImportFormat::Knot, &files));
+    assert_answers(
+        &sim,
+        &[
+            ("geo.example.com", "A", CLIENT_DE, "192.0.2.1"),
+            ("geo.example.com", "A", CLIENT_US, "192.0.2.2"),
+            ("net.example.com", "A", CLIENT_DE, "192.0.2.4"),
+            ("net.example.com", "A", "2003::/32", "192.0.2.6"),
+            ("mixed.example.com", "A", CLIENT_DE, "192.0.2.2"),
+        ],
+    );
+    assert_contains_all(
+        &diagnostics,
+        &[
+            "more fields than `geodb-key`",
+            "expected an entry with",
+            "has no `weight`",
+            "`relative.` is outside zone",
+        ],
+    );
+}
+
+#[test]
+fn lua_asnum_accepts_strings_and_numbers() {
+    for (condition, numbers) in [
+        ("asnum('64500')", "64500"),
+        ("asnum(64500)", "64500"),
+        ("asnum({'64500', '64501'})", "64500, 64501"),
+        ("asnum{64500, '4200000000'}", "64500, 4200000000"),
+    ] {
+        let clusters = generated_file(&import_lua_condition(condition), "clusters.toml");
+        assert_contains_all(&clusters, &[&format!("from = {{ asn = [{numbers}] }}")]);
+    }
+}
+
+#[test]
+fn lua_condition_that_cannot_be_converted_never_matches_all_clients() {
+    for condition in [
+        "asnum('AS64500')",
+        "asnum(99999999999)",
+        "asnum({})",
+        "netmask({})",
+        "country({'DE', other})",
+        "country('DE', 'FR')",
+        "country('DE') == 'FR'",
+    ] {
+        let imported = import_lua_condition(condition);
+        assert_contains_all(&messages(&imported), &["cannot import the LUA record for `www.example.com.`"]);
+        assert_eq!(imported.unwrap().summary.omitted, 1, "{condition}");
+    }
+    let impossible =
+        import_lua(&[("www", ";if country('DE') and country('FR') then return '192.0.2.1' end")]);
+    assert_contains_all(&messages(&impossible), &["returns no addresses"]);
+}
+
+#[test]
+fn lua_codes_are_lowercase_and_default_routes_have_a_family() {
+    let (sim, diagnostics) = serve_imported(import_lua(&[
+        ("lower", ";if countryCode() == 'de' then return '192.0.2.1' end return '192.0.2.2'"),
+        ("upper", ";if countryCode() == 'DE' then return '192.0.2.1' end return '192.0.2.2'"),
+        ("family", ";if netmask({'::/0'}) then return '192.0.2.1' end return '192.0.2.2'"),
+        ("view", "view({{{'0.0.0.0/0'}, {'192.0.2.1', '192.0.2.2'}}})"),
+        ("nan", "ifportup(443, {'192.0.2.1'}, {interval='nan', backupSelector='empty'})"),
+    ]));
+    assert_answers(
+        &sim,
+        &[
+            ("lower.example.com", "A", CLIENT_DE, "192.0.2.1"),
+            ("upper.example.com", "A", CLIENT_DE, "192.0.2.2"),
+            ("family.example.com", "A", CLIENT_DE, "192.0.2.2"),
+            ("family.example.com", "A", "2003::/32", "192.0.2.1"),
+        ],
+    );
+    assert_eq!(query_records(&sim, "view.example.com", "A").len(), 1, "`view` returns one of its values");
+    assert_contains_all(&diagnostics, &["never equals `DE`", "option `interval`", "`backupSelector`"]);
+}
+
+#[test]
+fn powerdns_geoip_backend_does_not_guess_networks_or_addresses() {
+    let zones = "domains:
+- domain: example.com
+  records:
+    example.com: [ soa: ns.example.net h.example.net 1 7200 3600 1209600 60, ns: ns.example.net ]
+    in.example.com: [ a: 10.0.0.1 ]
+    out.example.com: [ a: 192.0.2.1, txt: 192.0.2.9 ]
+  services:
+    www.example.com: { 10.0.0/8: in.example.com, default: out.example.com }
+";
+    let (sim, diagnostics) = serve_imported(import_in_memory(ImportFormat::Pdns, &[("geo.yaml", zones)]));
+    assert_eq!(resolve_name(&sim, "www.example.com", "A", CLIENT_DE), "192.0.2.1");
+    assert_contains_all(&diagnostics, &["`10.0.0/8`", "client-dependent TXT records for `www.example.com.`"]);
+}
+
+#[test]
+fn powerdns_settings_apply_to_the_imported_zones() {
+    let config = "launch=gmysql\nlaunch=bind,\\\n  gsqlite3\ngsqlite3-database=db\nbind-config=named.conf\t# zones\n\
+        default-ttl=77\nedns-subnet-processing=off\ngeoip-database-files=GeoIP.dat\nallow-axfr-ips=192.0.2.9\n";
+    let zone = "@ SOA ns1 h 1 1h 1h 1w 1h\n@ NS ns1\nns1 A 192.0.2.53\nwww LUA A \"'192.0.2.1'\"\n";
+    let files =
+        [("pdns.conf", config), ("named.conf", "zone \"example.com\" { file \"db\"; };"), ("db", zone)];
+    let imported = import_in_memory(ImportFormat::Pdns, &files);
+    assert_contains_all(&generated_file(&imported, "clusters.toml"), &["ecs = false"]);
+    let (sim, diagnostics) = serve_imported(imported);
+    assert_eq!(query_records(&sim, "ns1.example.com", "A"), ["ns1.example.com. 77 A 192.0.2.53"]);
+    assert_contains_all(
+        &diagnostics,
+        &["`gsqlite3` backend", "`enable-lua-records` is off", "`GeoIP.dat`", "`allow-axfr-ips`"],
+    );
+    assert!(!diagnostics.contains("gmysql") && !diagnostics.contains("gsqlite3-database"), "{diagnostics}");
+}
+
+#[test]
+fn gdnsd_weights_out_of_range_are_reported() {
+    for weight in ["1048576", "4294967295", "99999999999999999999", "-1", "1.5", "heavy"] {
+        let config = format!(
+            "plugins => {{ weighted => {{ w => {{
+               a => {{ 1 => [192.0.2.1, {weight}], 2 => [192.0.2.2, {weight}] }}, b => {{ 1 => [192.0.2.3, 1] }} }} }} }}"
+        );
+        assert_contains_all(&messages(&import_gdnsd(&config, "weighted!w")), &["invalid weight", weight]);
+    }
+}
+
+#[test]
+fn gdnsd_failover_that_has_no_equivalent_is_reported() {
+    let types = "service_types => { t => { plugin => tcp_connect, port => 80 } }";
+    for (datacenter, remark) in [
+        ("{ plugin => weighted, 1 => [192.0.2.1, 8], 2 => [192.0.2.2, 1] }", "steerdns counts nodes"),
+        ("{ ignore_health => true, 1 => 192.0.2.1 }", "`ignore_health`"),
+        ("{ service_types => missing, 1 => 192.0.2.1 }", "`missing` is not defined"),
+        ("{ plugin => other, 1 => 192.0.2.1 }", "unsupported plugin `other`"),
+        ("{ plugin => simplefo, primary => 192.0.2.1, secondary => 192.0.2.2 }", "secondary addresses"),
+        ("[192.0.2.1, 192.0.2.300]", "found `192.0.2.300`"),
+        (
+            "{ addrs_v4 => { service_types => t, 1 => 192.0.2.1 }, addrs_v6 => { service_types => up, 1 => ::1 } }",
+            "`service_types` in `addrs_v6`",
+        ),
+    ] {
+        let config = format!(
+            "{types} plugins => {{ geoip => {{ service_types => t, map => m,
+               maps => {{ m => {{ datacenters => [a, b], auto_dc_limit => 1,
+                 auto_dc_coords => {{ a => [50, 8], b => [39, -77] }} }} }}
+               resources => {{ r => {{ dcmap => {{ a => {datacenter}, b => 192.0.2.9 }} }} }} }} }}"
+        );
+        assert_contains_all(&messages(&import_gdnsd(&config, "geoip!r")), &[remark, "`auto_dc_limit`"]);
+    }
+}
+
+#[test]
+fn gdnsd_service_type_that_is_always_down_gets_no_clients() {
+    for service_type in ["plugin => static, state => down", "plugin => null"] {
+        let config = format!(
+            "options => {{ edns_client_subnet => false }} service_types => {{ off => {{ {service_type} }} }}
+             plugins => {{ metafo => {{ resources => {{ r => {{ datacenters => [a, b],
+               dcmap => {{ a => {{ service_types => off, 1 => 192.0.2.1 }}, b => 192.0.2.2 }} }} }} }} }}"
+        );
+        let imported = import_gdnsd(&config, "metafo!r");
+        assert_contains_all(&generated_file(&imported, "clusters.toml"), &["ecs = false"]);
+        assert_answers(&serve_imported(imported).0, &[("www.example.com", "A", CLIENT_DE, "192.0.2.2")]);
+    }
+}
+
+#[test]
+fn bind_access_list_is_redundant_only_if_all_its_elements_are() {
+    for (setting, is_reported) in [
+        ("allow-transfer { none; 192.0.2.9; }", true),
+        ("allow-update { none; key dhcp; }", true),
+        ("allow-query { any; !10.0.0.0/8; }", true),
+        ("allow-query { !any; }", true),
+        ("allow-query { none; }", true),
+        ("allow-query { }", true),
+        ("allow-query { any; }", false),
+        ("allow-transfer { \"none\"; }", false),
+        ("also-notify { }", false),
+        ("dnssec-policy none", false),
+    ] {
+        let config = format!("zone \"example.com\" {{ type primary; file \"db\"; {setting}; }};");
+        let messages =
+            messages(&import_in_memory(ImportFormat::Bind, &[("named.conf", &config), ("db", ZONE_HEADER)]));
+        let expected = format!("`{}` is not imported for `example.com.`", setting.split(' ').next().unwrap());
+        assert_eq!(messages, if is_reported { expected.as_str() } else { "" }, "{setting}");
+    }
+}
+
+#[test]
+fn bind_view_that_excludes_all_other_clients_is_not_public() {
+    let config = "view inside { match-clients { !{ !10.0.0.0/8; any; }; any; }; zone example.com { file \"in\"; }; };\n\
+        view outside { match-clients { any; }; zone example.com { file \"out\"; }; };";
+    let (inside, outside) =
+        (format!("{ZONE_HEADER}www A 10.0.0.80\n"), format!("{ZONE_HEADER}www A 192.0.2.80\n"));
+    let imported =
+        import_in_memory(ImportFormat::Bind, &[("named.conf", config), ("in", &inside), ("out", &outside)]);
+    assert_contains_all(&generated_file(&imported, "example.com.zone"), &["192.0.2.80"]);
+}
+
+#[test]
+fn nsd_uses_the_last_zone_file_and_reports_an_unknown_pattern() {
+    let config = "pattern:\n name: p\n zonefile: new\n\
+        zone:\n name: example.com\n zonefile: old\n include-pattern: p\n include-pattern: missing\n";
+    let imported = import_in_memory(ImportFormat::Nsd, &[("nsd.conf", config), ("new", ZONE_HEADER)]);
+    assert_eq!(messages(&imported), "`include-pattern` in `zone` is not imported");
+}
