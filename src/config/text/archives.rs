@@ -16,6 +16,12 @@ pub enum ArchiveFormat {
     Xz,
     /// Zstandard (RFC 8878).
     Zstd,
+    /// LZ4.
+    Lz4,
+    /// 7-Zip.
+    SevenZip,
+    /// RAR.
+    Rar,
 }
 
 /// The offset of `ustar` in the first header of a tar archive.
@@ -31,6 +37,9 @@ impl ArchiveFormat {
             [b'B', b'Z', b'h', _, b'1', b'A', b'Y', b'&', ..] => ArchiveFormat::Bzip2,
             [0xfd, b'7', b'z', b'X', b'Z', 0, ..] => ArchiveFormat::Xz,
             [0x28, 0xb5, 0x2f, 0xfd, ..] => ArchiveFormat::Zstd,
+            [0x04, 0x22, 0x4d, 0x18, ..] => ArchiveFormat::Lz4,
+            [b'7', b'z', 0xbc, 0xaf, 0x27, 0x1c, ..] => ArchiveFormat::SevenZip,
+            [b'R', b'a', b'r', b'!', 0x1a, 0x07, ..] => ArchiveFormat::Rar,
             _ if tar_magic.starts_with(b"ustar\0") || tar_magic.starts_with(b"ustar  \0") => {
                 ArchiveFormat::Tar
             }
@@ -47,6 +56,9 @@ impl ArchiveFormat {
             ArchiveFormat::Bzip2 => "bzip2 -dc",
             ArchiveFormat::Xz => "xz -dc",
             ArchiveFormat::Zstd => "zstd -dc",
+            ArchiveFormat::Lz4 => "lz4 -dc",
+            ArchiveFormat::SevenZip => "7z x -so",
+            ArchiveFormat::Rar => "unrar p -inul",
         }
     }
 
@@ -63,6 +75,9 @@ impl ArchiveFormat {
             ArchiveFormat::Bzip2 => "is a bzip2 archive: unpack it with `bunzip2`",
             ArchiveFormat::Xz => "is an xz archive: unpack it with `unxz`",
             ArchiveFormat::Zstd => "is a Zstandard archive: unpack it with `unzstd`",
+            ArchiveFormat::Lz4 => "is an LZ4 archive: unpack it with `unlz4`",
+            ArchiveFormat::SevenZip => "is a 7-Zip archive: unpack it with `7z x`",
+            ArchiveFormat::Rar => "is a RAR archive: unpack it with `unrar x`",
         }
     }
 }

@@ -3,6 +3,7 @@
 pub mod archives;
 pub(crate) mod confusables;
 pub mod duration;
+pub mod file_kind;
 pub(crate) mod geo_codes;
 pub mod idn;
 pub(crate) mod lines;
