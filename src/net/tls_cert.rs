@@ -15,6 +15,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 
+use steerdns_config::text::file_kind::FileKind;
 use steerdns_core::base::cert_expiry;
 use steerdns_core::base::lock::lock_ignore_poison;
 
@@ -104,6 +105,9 @@ impl fmt::Debug for CertResolver {
     }
 }
 
+/// The start of a certificate or key in PEM format (RFC 7468 §2).
+const PEM_START: &[u8] = b"-----BEGIN ";
+
 /// Reads the PEM files of a TLS certificate chain and its private key without parsing them. The error message
 /// names the file that could not be read.
 fn read_pem_files(paths: &[PathBuf; 2]) -> Result<[Vec<u8>; 2], String> {
@@ -120,6 +124,13 @@ fn parse_certified_key(
 ) -> Result<CertifiedKey, String> {
     let file_error =
         |path: &PathBuf, reason: &dyn fmt::Display| format!("cannot load `{}`: {reason}", path.display());
+    for (path, bytes) in [certificate, key].into_iter().zip(contents) {
+        // The PEM parser skips any text around the data.
+        let has_pem_data = bytes.windows(PEM_START.len()).any(|window| window == PEM_START);
+        if let Some(kind) = FileKind::detect(bytes).filter(|_| !has_pem_data) {
+            return Err(format!("`{}` {}", path.display(), kind.error_message()));
+        }
+    }
     let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&contents[0]).collect();
     let chain = chain.map_err(|error| file_error(certificate, &error))?;
     if chain.is_empty() {

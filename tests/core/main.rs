@@ -76,5 +76,6 @@ mod short_ttl;
 mod spread_answers;
 mod starting_nodes;
 mod static_answers;
+mod wrong_file_kinds;
 mod xdp_frames;
 mod zonefile_typos;

@@ -15,6 +15,7 @@ use crate::cli::{encode_query, print_stdout, report_failure};
 use steerdns_config::diagnostic::render;
 use steerdns_config::server::ServerConfig;
 use steerdns_config::tables::csv;
+use steerdns_config::text::file_kind::FileKind;
 use steerdns_core::observability::alert::message::{format_rfc3339, parse_rfc3339};
 use steerdns_core::observability::history::entry::HistoryPage;
 use steerdns_core::observability::history::entry::{AuditSummary, HistoryEntry, HistoryEvent};
@@ -194,6 +195,9 @@ impl HistoryCollection {
         };
         let logs = ServerLog::parse_all(&lines);
         if logs.is_empty() {
+            if let Some(kind) = FileKind::detect(&lines) {
+                return Err(format!("`{display_path}` {}", kind.error_message()));
+            }
             return Err(format!(
                 "no history found in `{display_path}`; export the history with `steerdns report --format \
                  log`"
@@ -302,6 +306,9 @@ fn read_input(path: &Path) -> io::Result<Vec<u8>> {
         if path == Path::new("-") { Box::new(io::stdin()) } else { Box::new(File::open(path)?) };
     let mut bytes = Vec::new();
     reader.take(MAX_INPUT_BYTES + 1).read_to_end(&mut bytes)?;
+    if let Some(kind) = csv::detect_undecodable(&bytes) {
+        return Err(io::Error::other(format!("the file {}", kind.error_message())));
+    }
     match bytes.len() as u64 > MAX_INPUT_BYTES {
         true => Err(io::Error::other(format!("input is larger than {} MiB", MAX_INPUT_BYTES >> 20))),
         // Windows editors and shells add a byte order mark, or write UTF-16.

@@ -5,6 +5,7 @@ use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use steerdns_config::text::file_kind::FileKind;
 use steerdns_core::dns::dnssec::key::{DnssecKey, PublicKey};
 use steerdns_core::dns::dnssec::key_file::{KeyTiming, parse_private_key_file, parse_public_key_file};
 use steerdns_core::dns::dnssec::pem::{is_pem, parse_private_key};
@@ -135,6 +136,9 @@ fn parse_dnskey_records(text: &str) -> Result<Vec<(Name, PublicKey)>, String> {
 /// Reads a UTF-8 file. The error message names the file.
 fn read_text_file(path: &Path) -> Result<String, String> {
     let bytes = read_file(path).map_err(|error| file_error(path, &format!("cannot be read: {error}")))?;
+    if let Some(kind) = FileKind::detect(&bytes) {
+        return Err(file_error(path, kind.error_message()));
+    }
     String::from_utf8(bytes).map_err(|_| file_error(path, "is not valid UTF-8"))
 }
 

@@ -10,6 +10,7 @@
 use std::fmt::Write;
 
 use super::zonefile;
+use crate::text::file_kind::FileKind;
 use steerdns_core::dns::wire::name::Name;
 use steerdns_core::dns::zone::record::Record;
 
@@ -19,8 +20,6 @@ const FORMAT_MAP: u32 = 3;
 
 const CORRUPT_MESSAGE: &str = "is in BIND's raw format, but is truncated or has an unsupported version; try converting it with \
      `named-compilezone -f raw -F text -o OUT ZONE FILE`";
-const MAP_FORMAT_MESSAGE: &str = "is in BIND's map format; convert it to a text zone file with `named-compilezone -f map -F text -o OUT \
-     ZONE FILE`";
 
 /// Reads from the front of a byte slice. Integers are big-endian.
 pub(super) struct BindByteReader<'a>(pub(super) &'a [u8]);
@@ -57,7 +56,7 @@ pub(super) fn decode_to_master_file(bytes: &[u8]) -> Option<Result<String, &'sta
         FORMAT_RAW => {
             Some(parse_records(reader).map(|records| format_records(&records)).ok_or(CORRUPT_MESSAGE))
         }
-        FORMAT_MAP => Some(Err(MAP_FORMAT_MESSAGE)),
+        FORMAT_MAP => Some(Err(FileKind::BindMap.error_message())),
         _ => None,
     }
 }

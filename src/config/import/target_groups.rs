@@ -10,6 +10,7 @@ use std::sync::Arc;
 use super::value::{SourceContent, SourceValue};
 use super::yaml;
 use crate::diagnostic::{SourceFile, SourceSpan};
+use crate::text::file_kind::FileKind;
 use crate::text::wording::format_value;
 use steerdns_core::topology::node_list::{InventoryEntry, NAME_LABEL, WEIGHT_LABEL};
 
@@ -58,11 +59,12 @@ pub fn parse_target_groups(bytes: &[u8], syntax: TargetListSyntax) -> Result<Vec
 
 /// Returns a document's UTF-8 text without its byte order mark, or says what the document is instead.
 fn decode_text(bytes: &[u8]) -> Result<&str, String> {
-    let text = match bytes {
-        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => return Err("expected UTF-8 text, found UTF-16".into()),
-        [0x1f, 0x8b, ..] => return Err("expected UTF-8 text, found gzip data".into()),
-        _ => std::str::from_utf8(bytes).ok().filter(|text| !text.contains('\0')),
-    };
+    // The parser's messages for a web page and an error response suit an API better than download advice.
+    let is_response = |kind: &FileKind| matches!(kind, FileKind::WebPage | FileKind::DownloadError);
+    if let Some(kind) = FileKind::detect(bytes).filter(|kind| !is_response(kind)) {
+        return Err(format!("the document {}", kind.error_message()));
+    }
+    let text = std::str::from_utf8(bytes).ok().filter(|text| !text.contains('\0'));
     let text = text.ok_or("expected UTF-8 text, found binary data")?.trim_start_matches('\u{feff}');
     match text.trim_start().chars().next() {
         None => Err(NO_CONTENT.into()),
@@ -214,8 +216,9 @@ mod tests {
             (b"\xef\xbb\xbf \r\n", Yaml, "the document is empty"),
             (b"# no nodes yet\n", Yaml, "the document is empty"),
             (b"\n<!DOCTYPE html><title>Sign in</title>", Json, "found an HTML or XML page"),
-            (b"\xff\xfe[\0]\0", Yaml, "found UTF-16"),
-            (b"\x1f\x8b\x08", Json, "found gzip data"),
+            (b"\xff\xfe[\0]\0", Yaml, "is encoded as UTF-16"),
+            (b"\x1f\x8b\x08", Json, "is a gzip archive"),
+            (b"version https://git-lfs.github.com/spec/v1\n", Yaml, "is a Git LFS pointer"),
             (b"[]\0\0\0", Yaml, "found binary data"),
             (b"[{\"targets\": [\"192.0.2.1\"", Json, "invalid JSON: EOF"),
             (b"[] []", Json, "invalid JSON: trailing characters"),

@@ -27,8 +27,7 @@ const SOA_FIELD_COMMENTS: [&str; 5] =
 
 /// Apex record types that are valid only for the zone as the old server signed it: DNSKEY, CDS, CDNSKEY,
 /// ZONEMD (RFC 8976), and the private type in which BIND stores its signing state.
-const SIGNING_TYPES: [u16; 5] = [rtype::DNSKEY, rtype::CDS, rtype::CDNSKEY, ZONEMD, 65_534];
-const ZONEMD: u16 = 63;
+const SIGNING_TYPES: [u16; 5] = [rtype::DNSKEY, rtype::CDS, rtype::CDNSKEY, rtype::ZONEMD, 65_534];
 
 /// Parses a zone from a master file. `$INCLUDE` looks in the server's `directory`, then next to the including
 /// file.
@@ -191,7 +190,7 @@ pub(super) fn remove_signing_records(zone: &mut ImportedZone, diagnostics: &mut 
     }
     for (record_type, (type_name, span)) in removed {
         let hint = match record_type {
-            ZONEMD => {
+            rtype::ZONEMD => {
                 "the ZONEMD digest matches only the original zone, so secondaries that verify digests \
                  (RFC 8976) would reject the imported zone"
             }

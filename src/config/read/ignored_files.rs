@@ -5,13 +5,15 @@ use std::collections::{BTreeSet, VecDeque};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use super::zone_filename::{ZoneGuess, is_backup_name, looks_like_zone_file_name, normalize_toml_name};
+use super::zone_filename::{
+    ZoneGuess, is_backup_name, is_copy_name, looks_like_zone_file_name, normalize_toml_name,
+};
 use crate::diagnostic::{Diagnostic, Severity, SourceFile};
 use crate::document::SpannedValue;
 use crate::read::filesystem::{CLUSTERS_FILE, FileSystem, has_config_extension};
 use crate::schema::EXPECTATIONS_SUFFIX;
 use crate::tables::csv;
-use crate::text::archives::ArchiveFormat;
+use crate::text::idn;
 use crate::text::wording::{closest_match, format_and_more, format_value};
 use steerdns_core::dns::wire::name::Name;
 
@@ -55,9 +57,42 @@ pub(super) fn find_orphaned_toml_files(
     names.iter().filter_map(diagnose).collect()
 }
 
-/// Returns a note if no client would query the zone of the file `<stem>.zone`, because the file is named
-/// after a network or has an extra extension.
-pub(super) fn lint_zone_file_name(directory: &SpannedValue<PathBuf>, stem: &str) -> Option<Diagnostic> {
+/// The hint for a zone file that appears to be a copy of another.
+const COPY_HINT: &str = "move the file out of the zone directory, or name it exactly after its zone";
+
+/// Reports that no client would query the zone of the file `<stem>.zone` if the name is not ASCII.
+pub(super) fn lint_unicode_file_name(directory: &SpannedValue<PathBuf>, stem: &str) -> Option<Diagnostic> {
+    if stem.is_ascii() {
+        return None;
+    }
+    let message = format!(
+        "`{}` defines a zone that will receive no queries, because the name contains non-ASCII characters",
+        format_path(directory, &format!("{stem}.zone"))
+    );
+    let hint = match idn::to_ascii_name(stem) {
+        Some(ascii) => format!("rename the file to `{ascii}.zone`, the ASCII form of the name (RFC 5891)"),
+        None => COPY_HINT.into(),
+    };
+    // steerdns 0.1 does not report names with combining accents or escapes, so they pass `check --strict`.
+    let is_new = stem.contains(|c: char| matches!(c, '\u{300}'..='\u{36f}' | '\\'));
+    let severity = if is_new { Severity::Note } else { Severity::Warning };
+    Some(Diagnostic { severity, ..Diagnostic::note(directory.span.clone(), message).with_hint(hint) })
+}
+
+/// Returns a note if no client would query the zone of the file `<stem>.zone`, because the file is a copy, is
+/// named after a network or has an extra extension. `names` are all entries of the zone directory.
+pub(super) fn lint_zone_file_name(
+    directory: &SpannedValue<PathBuf>,
+    stem: &str,
+    names: &BTreeSet<String>,
+) -> Option<Diagnostic> {
+    if stem.is_ascii() && is_copy_name(stem, names) {
+        let message = format!(
+            "`{}` appears to be a copy, and defines a zone that will receive no queries",
+            format_path(directory, &format!("{stem}.zone"))
+        );
+        return Some(Diagnostic::note(directory.span.clone(), message).with_hint(COPY_HINT));
+    }
     let last = stem.rsplit('.').next()?;
     let has_invalid_tld = last.parse::<u8>().is_ok()
         || NON_TLD_EXTENSIONS.iter().any(|suffix| suffix.eq_ignore_ascii_case(last));
@@ -185,10 +220,10 @@ impl IgnoredFileScanner<'_> {
             .as_ref()
             .map(|guess| format!("{}.zone", guess.stem))
             .filter(|loaded| self.names.contains(loaded));
-        let diagnostic = match (loaded, ArchiveFormat::detect(&bytes)) {
+        let diagnostic = match (loaded, csv::detect_undecodable(&bytes)) {
             (Some(loaded), _) => superseded_by(&loaded),
-            (None, Some(archive)) => {
-                note(archive.error_message(), "only files named `<zone>.zone` are loaded".into())
+            (None, Some(kind)) => {
+                note(kind.error_message(), "only files named `<zone>.zone` are loaded".into())
             }
             (None, None) => {
                 let generic_hint = || {

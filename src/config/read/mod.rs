@@ -27,8 +27,7 @@ use crate::schema;
 use crate::server::git::GitConfig;
 use crate::server::{self, ServerConfig, alerts};
 use crate::tables::{csv, rtt};
-use crate::text::archives::ArchiveFormat;
-use crate::text::idn;
+use crate::text::file_kind::FileKind;
 use crate::text::lines::lint_missing_final_newline;
 use crate::text::networks;
 use crate::text::wording::format_value;
@@ -190,6 +189,12 @@ impl ConfigReader<'_> {
             let origin = match origin {
                 Ok(origin) => origin,
                 Err(error) => {
+                    // Archives from macOS contain a `._` file for each file.
+                    let bytes = (self.lint_fs.read_file)(&path).unwrap_or_default();
+                    if let Some(kind @ FileKind::AppleDouble) = FileKind::detect(&bytes) {
+                        self.report_wrong_kind(&path, kind);
+                        continue;
+                    }
                     let message = format!(
                         "invalid zone name in file name `{}`: {error}",
                         format_value(&path.to_string_lossy())
@@ -207,17 +212,8 @@ impl ConfigReader<'_> {
                 self.report_file_error(message, "remove one of the files");
                 continue;
             }
-            if let Some(ascii) = idn::to_ascii_name(stem).filter(|_| !stem.is_ascii()) {
-                let message = format!(
-                    "`{}` defines a zone that will receive no queries, because the name contains \
-         non-ASCII characters",
-                    format_value(&path.to_string_lossy())
-                );
-                let hint =
-                    format!("rename the file to `{ascii}.zone`, the ASCII form of the name (RFC 5891)");
-                self.diagnostics.push(Diagnostic::warning(directory.span.clone(), message).with_hint(hint));
-            }
-            self.diagnostics.extend(ignored_files::lint_zone_file_name(directory, stem));
+            self.diagnostics.extend(ignored_files::lint_unicode_file_name(directory, stem));
+            self.diagnostics.extend(ignored_files::lint_zone_file_name(directory, stem, names));
             let Some(source) = self.read_zone_source(&path) else { continue };
             let (records, record_spans) = (self.parse_zone)(&source, &origin, &mut self.diagnostics);
             let sources = record_spans.chunk_by(|a, b| Arc::ptr_eq(&a.source, &b.source));
@@ -297,7 +293,9 @@ impl ConfigReader<'_> {
             let name = server.working_copy.as_ref().and_then(|tree| path.value.strip_prefix(tree).ok());
             let name = name.map_or_else(|| source.path.clone(), |name| name.to_string_lossy().into());
             let (table, diagnostics) = rtt::parse_rtt_table(&source, &name, &ids);
-            self.diagnostics.extend(diagnostics.into_iter().chain(lint_missing_final_newline(&source)));
+            let is_table = !has_errors(&diagnostics) || FileKind::detect(source.text.as_bytes()).is_none();
+            self.diagnostics.extend(diagnostics);
+            self.diagnostics.extend(lint_missing_final_newline(&source).filter(|_| is_table));
             includes.rtt.insert(path.value.clone(), table);
         }
         let rules = policies.iter().flat_map(|policy| &policy.rules);
@@ -321,14 +319,12 @@ impl ConfigReader<'_> {
                 {
                     includes.certificates.insert(path.value.clone(), pem.into());
                 }
-                Ok(_) => {
-                    let message =
-                        format!("`{}` contains no certificate", format_value(&path.value.to_string_lossy()));
-                    self.diagnostics.push(
-                        Diagnostic::error(path.span.clone(), message)
-                            .with_hint("use a certificate in PEM format"),
-                    );
-                }
+                Ok(bytes) => self.diagnostics.push(unusable_file_error(
+                    path,
+                    &bytes,
+                    "contains no certificate",
+                    "use a certificate in PEM format",
+                )),
                 Err(error) => self.report_unreadable(&path.value, Some(path.span.clone()), &error),
             }
         }
@@ -390,6 +386,10 @@ impl ConfigReader<'_> {
 
     /// Decodes a TOML file as UTF-8 text, enforcing the size limit.
     fn decode_toml(&mut self, path: &Path, bytes: Vec<u8>) -> Option<Arc<SourceFile>> {
+        if let Some(kind) = FileKind::detect(&bytes) {
+            self.report_wrong_kind(path, kind);
+            return None;
+        }
         let source = self.decode_utf8(path, bytes)?;
         if source.text.len() > TOML_BYTES_MAX {
             let message =
@@ -419,10 +419,10 @@ impl ConfigReader<'_> {
     /// Reads the text of an RTT table or prefix file, detecting its encoding.
     fn read_table_source(&mut self, path: &SpannedValue<PathBuf>) -> Option<Arc<SourceFile>> {
         let (bytes, name) = (self.read_bytes(&path.value, Some(&path.span))?, path.value.to_string_lossy());
-        if let Some(archive) = ArchiveFormat::detect(&bytes) {
+        if let Some(kind) = csv::detect_undecodable(&bytes) {
             self.diagnostics.push(Diagnostic::error(
                 path.span.clone(),
-                format!("`{}` {}", format_value(&name), archive.error_message()),
+                format!("`{}` {}", format_value(&name), kind.error_message()),
             ));
             return None;
         }
@@ -473,6 +473,12 @@ impl ConfigReader<'_> {
         Diagnostic::global_error(message)
     }
 
+    /// Reports that the file at `path` is really of another `kind`, and how to get the expected file.
+    fn report_wrong_kind(&mut self, path: &Path, kind: FileKind) {
+        let message = format!("`{}` {}", format_value(&path.to_string_lossy()), kind.error_message());
+        self.diagnostics.push(Diagnostic::global_error(message));
+    }
+
     /// Reports an error about a whole file, without a span.
     fn report_file_error(&mut self, message: String, hint: &str) {
         let hint = Some(hint.to_owned());
@@ -487,6 +493,19 @@ enum OptionalFile {
     /// The file exists but cannot be read, which has been reported. Definitions that it may contain are not
     /// reported as missing.
     Unreadable,
+}
+
+/// Returns the error for the file at `path`, whose contents `bytes` are unusable. It says what the file really
+/// is if that is recognizable. Otherwise it reports `problem`, which follows the path, with `hint`.
+pub(crate) fn unusable_file_error(
+    path: &SpannedValue<PathBuf>,
+    bytes: &[u8],
+    problem: &str,
+    hint: &str,
+) -> Diagnostic {
+    let name = format_value(&path.value.to_string_lossy());
+    let error = |problem: &str| Diagnostic::error(path.span.clone(), format!("`{name}` {problem}"));
+    FileKind::detect(bytes).map_or_else(|| error(problem).with_hint(hint), |kind| error(kind.error_message()))
 }
 
 /// The line that starts a PEM certificate (RFC 7468 §5.1).

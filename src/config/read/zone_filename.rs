@@ -1,8 +1,10 @@
 //! Guesses the zone of a file that follows another server's naming convention or was renamed by an editor.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use crate::read::filesystem::{CLUSTERS_FILE, zone_file_stem};
+use crate::text::idn;
 use crate::text::wording::format_value;
 use crate::zonefile::lint_targets::has_well_known_tld;
 use crate::zonefile::reverse;
@@ -40,6 +42,7 @@ impl ZoneGuess {
     /// its file `name`. Returns `None` if neither gives a plausible zone.
     pub(crate) fn from_file(name: &str, text: &str) -> Option<ZoneGuess> {
         if let Some(apex) = find_apex(text) {
+            let apex = idn::to_queried_name(&apex).unwrap_or(apex);
             return Some(ZoneGuess { stem: zone_file_stem(&apex), network: None });
         }
         let has_type = |rtype: &str| text.split_whitespace().any(|token| token.eq_ignore_ascii_case(rtype));
@@ -175,6 +178,18 @@ pub(super) fn is_backup_name(name: &str) -> bool {
         || name.starts_with('#')
         || is_dated
         || name.rsplit_once('.').is_some_and(|(_, last)| is_backup_suffix(last))
+}
+
+/// Returns whether `<stem>.zone` is named like a copy of a zone file: with spaces or parentheses, as file
+/// managers and browsers name copies, or like another of the directory's entries `names` plus a suffix that is
+/// not a top-level domain, as in `example.com-old.zone`.
+pub(super) fn is_copy_name(stem: &str, names: &BTreeSet<String>) -> bool {
+    let last = stem.rsplit('.').next().unwrap_or_default().to_ascii_lowercase();
+    let may_be_tld = (last.starts_with("xn--") || last.bytes().all(|byte| byte.is_ascii_alphabetic()))
+        && last != "copy"
+        && !BACKUP_SUFFIXES.contains(&last.as_str());
+    let mut originals = stem.match_indices(['.', '-', '_']).map(|(end, _)| format!("{}.zone", &stem[..end]));
+    stem.contains([' ', '(', ')']) || !may_be_tld && originals.any(|original| names.contains(&original))
 }
 
 /// Returns a TOML file's name in lowercase and without extra suffixes, such as `example.com.toml` for

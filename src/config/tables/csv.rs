@@ -12,6 +12,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use crate::diagnostic::{Diagnostic, Severity, SourceFile, SourceSpan};
+use crate::text::file_kind::FileKind;
 use crate::text::wording::format_count;
 
 /// The possible field separators. `CsvLine::detect_separator` detects the one that a line uses.
@@ -23,6 +24,12 @@ const WARNINGS_MAX: usize = 100;
 /// After this many invalid lines without a valid one, the file is assumed to have another format, and parsing
 /// stops.
 const ABORT_AFTER_INVALID_LINES: usize = 100;
+
+/// Returns what a file really is if [`decode_text`] cannot turn its contents, `bytes`, into lines of text.
+pub fn detect_undecodable(bytes: &[u8]) -> Option<FileKind> {
+    let has_utf16_bom = matches!(bytes, [0xFF, 0xFE, ..] | [0xFE, 0xFF, ..]);
+    FileKind::detect(bytes).filter(|kind| !kind.is_text() && !has_utf16_bom)
+}
 
 /// Decodes a file from UTF-8, UTF-16 or Latin-1, and converts bare CR line endings to LF.
 pub fn decode_text(bytes: Vec<u8>) -> String {
@@ -217,6 +224,13 @@ impl<'s> CsvDiagnostics<'s> {
     pub(crate) fn finish(mut self, accepted: usize, kind: &str, example: &str) -> Vec<Diagnostic> {
         let path = &self.source.path;
         if accepted == 0 {
+            if self.skipped_lines > 0
+                && let Some(actual) = FileKind::detect(self.source.text.as_bytes())
+            {
+                // The first line of a downloaded page can be long, and quoting it would not help.
+                let message = format!("`{path}` {}", actual.error_message());
+                return vec![Diagnostic::global_error(message).with_external_file(path)];
+            }
             let diagnostic = match self.skipped_lines {
                 0 => {
                     let message = format!("`{path}` has no effect because it contains no entries");

@@ -421,7 +421,7 @@ mod tests {
             (Severity::Error, Some("own.csv"))
         );
         assert_eq!(
-            parse_text("<html>").1[0].message,
+            parse_text("no feed").1[0].message,
             "`own.csv` is not a valid geofeed: its only line is invalid"
         );
         for empty in ["", "prefix,country\n", "# 192.0.2.0/24,SG\n"] {

@@ -29,6 +29,7 @@ use jiff::Timestamp;
 use crate::diagnostic::{Diagnostic, Severity, SourceFile, SourceSpan};
 use crate::document::SpannedValue;
 use crate::tables::csv::{CsvDiagnostics, CsvField, CsvLine, SEPARATORS, data_lines};
+use crate::text::file_kind::explain_parse_failure;
 use crate::text::geo_codes::{parse_country_lenient, unknown_subdivision_message};
 use crate::text::networks::{is_longer_than_client_subnet, long_prefix_warning};
 use crate::text::wording::{closest_match, format_value};
@@ -93,9 +94,8 @@ fn parse_rows(
     let Some(header) =
         remaining_lines.by_ref().take(HEADER_SEARCH_LINES).find_map(|line| ColumnLayout::parse(&line))
     else {
-        let (rows, diagnostics) =
-            unusable(format!("`{path}` is not a valid RTT table: missing header `from,cluster,ms`"));
-        return (rows, diagnostics);
+        let reason = "is not a valid RTT table: missing header `from,cluster,ms`";
+        return unusable(format!("`{path}` {}", explain_parse_failure(source.text.as_bytes(), reason)));
     };
     let mut parser = RttRowParser { header, clusters, diagnostics: CsvDiagnostics::new(source) };
     let mut rows: Vec<RttRow> = Vec::new();

@@ -1,5 +1,9 @@
-//! Converts internationalized domain names to the ASCII form that clients query (RFC 5891; Punycode:
-//! RFC 3492).
+//! Converts internationalized domain names to the ASCII form that clients query (RFC 5891), as browsers do
+//! (UTS #46).
+
+use idna::AsciiDenyList;
+
+use steerdns_core::dns::wire::name::Name;
 
 /// Returns a hint that suggests the `xn--` form of a name with non-ASCII characters.
 pub(crate) fn ascii_form_hint(name: &str) -> String {
@@ -11,78 +15,26 @@ pub(crate) fn ascii_form_hint(name: &str) -> String {
     }
 }
 
-/// Converts an internationalized domain name to ASCII, encoding each non-ASCII label in its `xn--` form.
-/// Returns `None` if the name has escapes, or combining characters, which would need Unicode tables to
-/// compose.
+/// Converts an internationalized domain name to lowercase ASCII: normalizes it, maps variants such as `。` and
+/// full-width letters, and encodes each non-ASCII label in its `xn--` form. Returns an ASCII name unchanged,
+/// and `None` if browsers would reject the name.
 pub fn to_ascii_name(name: &str) -> Option<String> {
-    let is_combining = |c: char| matches!(c, '\u{300}'..='\u{36f}' | '\\');
-    if name.contains(is_combining) {
+    if name.is_ascii() {
+        return Some(name.into());
+    }
+    idna::domain_to_ascii_cow(name.as_bytes(), AsciiDenyList::URL).ok().map(Into::into)
+}
+
+/// Returns the name that clients query for `name`, whose labels are text in UTF-8 or Latin-1 instead of
+/// Punycode. Returns `None` if `name` is already ASCII, or is not a valid internationalized name.
+pub(crate) fn to_queried_name(name: &Name) -> Option<Name> {
+    if name.labels().all(<[u8]>::is_ascii) {
         return None;
     }
-    let label = |label: &str| match label.is_ascii() {
-        true => Some(label.to_owned()),
-        false => encode_punycode(&label.to_lowercase()).map(|encoded| format!("xn--{encoded}")),
-    };
-    let labels: Option<Vec<String>> = name.split('.').map(label).collect();
-    Some(labels?.join("."))
-}
-
-const BASE: u32 = 36;
-const T_MIN: u32 = 1;
-const T_MAX: u32 = 26;
-
-/// Encodes a label as Punycode (RFC 3492 §6.3), without the `xn--` prefix. Returns `None` on overflow.
-fn encode_punycode(label: &str) -> Option<String> {
-    let mut out: String = label.chars().filter(char::is_ascii).collect();
-    let basic = u32::try_from(out.len()).ok()?;
-    let total = u32::try_from(label.chars().count()).ok()?;
-    if basic > 0 {
-        out.push('-');
-    }
-    let (mut next, mut delta, mut bias, mut handled) = (128, 0u32, 72, basic);
-    while handled < total {
-        let least = label.chars().map(u32::from).filter(|code| *code >= next).min()?;
-        delta = delta.checked_add((least - next).checked_mul(handled + 1)?)?;
-        next = least;
-        for code in label.chars().map(u32::from) {
-            if code < next {
-                delta = delta.checked_add(1)?;
-            }
-            if code == next {
-                push_variable_length_integer(delta, bias, &mut out);
-                bias = adapt_bias(delta, handled + 1, handled == basic);
-                (delta, handled) = (0, handled + 1);
-            }
-        }
-        (delta, next) = (delta.checked_add(1)?, next + 1);
-    }
-    Some(out)
-}
-
-/// Appends a generalized variable-length integer to `out` (RFC 3492 §3.3).
-fn push_variable_length_integer(mut number: u32, bias: u32, out: &mut String) {
-    let digit = |digit: u32| char::from(b"abcdefghijklmnopqrstuvwxyz0123456789"[digit as usize]);
-    for weight in (BASE..).step_by(BASE as usize) {
-        let threshold = weight.saturating_sub(bias).clamp(T_MIN, T_MAX);
-        if number < threshold {
-            break;
-        }
-        out.push(digit(threshold + (number - threshold) % (BASE - threshold)));
-        number = (number - threshold) / (BASE - threshold);
-    }
-    out.push(digit(number));
-}
-
-/// Computes the Punycode bias for the next delta (RFC 3492 §6.1).
-fn adapt_bias(delta: u32, count: u32, is_first: bool) -> u32 {
-    let mut delta = if is_first { delta / 700 } else { delta / 2 };
-    delta += delta / count;
-    let mut bias = 0;
-    while delta > (BASE - T_MIN) * T_MAX / 2 {
-        delta /= BASE - T_MIN;
-        bias += BASE;
-    }
-    bias + (BASE - T_MIN + 1) * delta / (delta + 38)
+    let bytes = name.labels().collect::<Vec<_>>().join(&b'.');
+    let text = String::from_utf8(bytes)
+        .unwrap_or_else(|error| error.as_bytes().iter().map(|byte| char::from(*byte)).collect());
+    Name::parse(&to_ascii_name(&text)?, Some(&Name::root())).ok()
 }
 
 #[cfg(test)]
@@ -93,14 +45,16 @@ mod tests {
     fn labels_are_encoded_as_punycode() {
         for (name, encoded) in [
             ("exämple.com", "xn--exmple-cua.com"),
+            ("exa\u{308}mple.com", "xn--exmple-cua.com"),
             ("Bücher.example.", "xn--bcher-kva.example."),
             ("münchen", "xn--mnchen-3ya"),
+            ("*._tcp.münchen", "*._tcp.xn--mnchen-3ya"),
             ("例え.テスト", "xn--r8jz45g.xn--zckzah"),
             ("пример.испытание", "xn--e1afmkfd.xn--80akhbyknj4f"),
-            ("www", "www"),
+            ("WWW", "WWW"),
         ] {
             assert_eq!(to_ascii_name(name).as_deref(), Some(encoded));
         }
-        assert_eq!(to_ascii_name("exa\u{308}mple.com"), None);
+        assert_eq!(to_ascii_name("ä\\.example"), None);
     }
 }

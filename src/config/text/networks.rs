@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use crate::diagnostic::{Diagnostic, SourceFile, SourceSpan};
 use crate::document::{ConfigValue, SpannedValue, TableReader};
+use crate::text::file_kind::FileKind;
 use crate::text::wording::{format_and_more, format_value};
 use steerdns_core::topology::geo::location::Prefix;
 use steerdns_core::topology::geo::subnet_locations::enclosing_subnet;
@@ -15,6 +16,11 @@ pub(crate) fn parse_prefix_file(
     source: &Arc<SourceFile>,
     diagnostics: &mut Vec<Diagnostic>,
 ) -> Vec<SpannedValue<Prefix>> {
+    if let Some(kind) = FileKind::detect(source.text.as_bytes()) {
+        let message = format!("`{}` {}", format_value(&source.path), kind.error_message());
+        diagnostics.push(Diagnostic::global_error(message));
+        return Vec::new();
+    }
     let mut prefixes = Vec::new();
     let mut offset = 0;
     for line in source.text.split_inclusive('\n') {

@@ -4,6 +4,7 @@ use super::parsed_config::ParsedConfig;
 use crate::diagnostic::Diagnostic;
 use crate::read::secrets;
 use crate::server::access::RawAdminToken;
+use crate::text::file_kind::explain_parse_failure;
 use crate::text::wording::format_value;
 use steerdns_core::authority::plan::access::{AdminAccess, AdminRole, AdminToken};
 use steerdns_core::dns::wire::digest::HashedToken;
@@ -19,6 +20,7 @@ pub(super) fn resolve_admin_access(config: &ParsedConfig, diagnostics: &mut Vec<
         let token = match secrets::parse_admin_token(bytes) {
             Ok(token) => HashedToken::new(&token),
             Err(reason) => {
+                let reason = explain_parse_failure(bytes, reason);
                 diagnostics.push(Diagnostic::error(entry.file.span.clone(), format!("`{file}` {reason}")));
                 continue;
             }

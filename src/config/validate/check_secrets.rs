@@ -7,7 +7,8 @@ use super::parsed_config::ParsedConfig;
 use crate::clusters::checks::{ClientIdentityFiles, RawCheck};
 use crate::diagnostic::Diagnostic;
 use crate::document::SpannedValue;
-use crate::read::secrets;
+use crate::read::{secrets, unusable_file_error};
+use crate::text::file_kind::explain_parse_failure;
 use crate::text::wording::format_value;
 use steerdns_core::base::tls_client::{ClientIdentity, ClientIdentityError};
 use steerdns_core::health::check::{CheckKind, CheckSecrets, MAX_STREAMID_LEN, StreamSuffix};
@@ -22,8 +23,9 @@ pub(super) fn resolve_check_secrets(
     let mut read = |path: &Option<SpannedValue<PathBuf>>, parse: fn(&[u8]) -> Result<String, String>| {
         let path = path.as_ref()?;
         let describe = |reason| format!("`{}` {reason}", format_value(&path.value.to_string_lossy()));
-        let parsed = parse(config.includes.secrets.get(&path.value)?);
-        parsed
+        let bytes = config.includes.secrets.get(&path.value)?;
+        parse(bytes)
+            .map_err(|reason| explain_parse_failure(bytes, reason))
             .map_err(|reason| diagnostics.push(Diagnostic::error(path.span.clone(), describe(reason))))
             .ok()
             .map(Arc::from)
@@ -81,8 +83,8 @@ fn parse_client_identity(
                  the client certificate first",
             ),
         };
-        let message = format!("`{}` {message}", format_value(&file.value.to_string_lossy()));
-        diagnostics.push(Diagnostic::error(file.span.clone(), message).with_hint(hint));
+        let bytes: &[u8] = if file.value == key.value { key_pem } else { chain_pem };
+        diagnostics.push(unusable_file_error(file, bytes, message, hint));
     };
     ClientIdentity::parse(chain_pem, key_pem).map_err(report).ok()
 }

@@ -8,6 +8,7 @@ use super::parsed_config::ParsedConfig;
 use crate::clusters::discovery::RawDiscovery;
 use crate::diagnostic::{Diagnostic, SourceSpan};
 use crate::read::secrets;
+use crate::text::file_kind::explain_parse_failure;
 use crate::text::wording::format_value;
 use steerdns_core::authority::plan::input::PlanInput;
 use steerdns_core::steering::svcb_srv::BindingRecords;
@@ -87,6 +88,7 @@ fn resolve_discovery(
             match secrets::parse_check_key(contents) {
                 Ok(token) => endpoint.headers.push(("Authorization".into(), format!("Bearer {token}"))),
                 Err(reason) => {
+                    let reason = explain_parse_failure(contents, reason);
                     let message = format!("`{}` {reason}", format_value(&path.value.to_string_lossy()));
                     diagnostics.push(Diagnostic::error(path.span.clone(), message));
                 }

@@ -78,6 +78,7 @@ mod secondaries;
 mod services;
 mod shares;
 mod unused;
+mod zonemd;
 
 use self::policies::UniquePolicies;
 pub(crate) use parsed_config::{ParsedConfig, RawZone, ReferencedFiles};
@@ -167,6 +168,7 @@ pub(crate) fn validate_config(
     let dynamic = dynamic::resolve_dynamic_zones(&config, &inventory, &keys, &secondaries, diagnostics);
     replicas::check_dynamic_replication(&config, &secondaries, diagnostics);
     dnssec::check_signed_zones(&config, diagnostics);
+    zonemd::check_zone_digests(&config, diagnostics);
     if has_errors(diagnostics) {
         return None;
     }

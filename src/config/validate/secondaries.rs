@@ -9,6 +9,7 @@ use crate::diagnostic::Diagnostic;
 use crate::document::SpannedValue;
 use crate::read::secrets;
 use crate::server::transfers::{RawTransferConfig, RawTsigKey, RawTsigSecret};
+use crate::text::file_kind::explain_parse_failure;
 use crate::text::wording::{closest_match, format_list, format_value};
 use crate::zone_config::ExportMode;
 use steerdns_core::authority::plan::zones::{NotifyTarget, SecondariesConfig, TransferGrant};
@@ -60,7 +61,8 @@ fn parse_secret_file(
     diagnostics: &mut Vec<Diagnostic>,
 ) -> Option<(TsigAlgorithm, Vec<u8>)> {
     let (file, key_name) = (format_value(&path.value.to_string_lossy()), &raw.name.value);
-    let parsed = secrets::parse_tsig_key_file(bytes, key_name);
+    let parsed =
+        secrets::parse_tsig_key_file(bytes, key_name).map_err(|reason| explain_parse_failure(bytes, reason));
     let parsed = parsed
         .map_err(|reason| {
             diagnostics.push(Diagnostic::error(path.span.clone(), format!("`{file}` {reason}")))
@@ -117,6 +119,7 @@ pub(super) fn resolve_cookie_secrets(
     let bytes = path.and_then(|path| Some((path, config.includes.secrets.get(&path.value)?)));
     let Some((path, bytes)) = bytes else { return Vec::new() };
     secrets::parse_cookie_secrets(bytes).unwrap_or_else(|reason| {
+        let reason = explain_parse_failure(bytes, reason);
         diagnostics.push(Diagnostic::error(
             path.span.clone(),
             format!("`{}` {reason}", format_value(&path.value.to_string_lossy())),

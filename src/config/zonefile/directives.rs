@@ -4,6 +4,7 @@ use super::{
     CurrentOrigin, CurrentOwner, EntryContext, GENERATED_RECORDS_MAX, INCLUDE_DEPTH_MAX, INCLUDE_FILES_MAX,
     SourceText, ZoneParser,
 };
+use crate::text::idn;
 use crate::zonefile::generate::GenerateDirective;
 use crate::zonefile::lexer::{ZoneLexer, ZoneSyntaxError, ZoneToken, truncate_token};
 use crate::zonefile::lint_targets::looks_fully_qualified;
@@ -80,7 +81,15 @@ impl ZoneParser<'_> {
             );
             error.with_hint(format!("add a trailing dot: `{raw}.`"))
         });
-        self.report_note(source_text, lint_typos::find_owner_typo(source_text.text, token).or(missing_dot));
+        // An origin outside the zone is reported with its records.
+        let is_unicode =
+            !raw.is_ascii() && origin.name != self.zone.origin && origin.name.is_within(&self.zone.origin);
+        let unicode = is_unicode.then(|| {
+            let message = "the origin contains non-ASCII characters, which are served as raw UTF-8 bytes";
+            ZoneSyntaxError::new(token.range(), message).with_hint(idn::ascii_form_hint(raw))
+        });
+        let typo = lint_typos::find_owner_typo(source_text.text, token);
+        self.report_note(source_text, typo.or(missing_dot).or(unicode));
         Ok(origin)
     }
 

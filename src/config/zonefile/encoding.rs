@@ -5,10 +5,7 @@ use std::fmt::Write;
 use std::sync::Arc;
 
 use crate::diagnostic::{Diagnostic, SourceFile, SourceSpan};
-use crate::text::archives::ArchiveFormat;
-
-/// The UTF-16 byte order marks, in both byte orders.
-const UTF_16_BOMS: [[u8; 2]; 2] = [[0xff, 0xfe], [0xfe, 0xff]];
+use crate::text::file_kind::FileKind;
 
 /// Decodes the contents of a zone file. Also returns a warning if its data contains a byte that is not valid
 /// UTF-8.
@@ -16,17 +13,14 @@ const UTF_16_BOMS: [[u8; 2]; 2] = [[0xff, 0xfe], [0xfe, 0xff]];
 /// Such a byte becomes an escape such as `\252`, or the Latin-1 character if it is in a comment.
 ///
 /// # Errors
-/// Fails for UTF-16 text and archives, with a message that follows the file's path, such as
+/// Fails for a file of another [kind](FileKind), with a message that follows the file's path, such as
 /// `is encoded as UTF-16; …`.
 pub fn decode_zone_file(
     path: &str,
     bytes: Vec<u8>,
 ) -> Result<(Arc<SourceFile>, Option<Diagnostic>), &'static str> {
-    if bytes.first_chunk().is_some_and(|first| UTF_16_BOMS.contains(first)) {
-        return Err("is encoded as UTF-16; save it as UTF-8");
-    }
-    if let Some(archive) = ArchiveFormat::detect(&bytes) {
-        return Err(archive.error_message());
+    if let Some(kind) = FileKind::detect(&bytes) {
+        return Err(kind.error_message());
     }
     let (text, first_escape) = match String::from_utf8(bytes) {
         Ok(text) => (text, None),

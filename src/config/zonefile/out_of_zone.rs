@@ -2,6 +2,7 @@
 
 use crate::diagnostic::{Diagnostic, SourceSpan};
 use crate::read::filesystem::zone_file_stem;
+use crate::text::idn;
 use crate::zonefile::diagnostics::DiagnosticCollector;
 use crate::zonefile::file::ZoneFile;
 use steerdns_core::dns::wire::name::Name;
@@ -39,11 +40,31 @@ impl OutOfZoneRecords {
             self.0.into_iter().for_each(|record| collector.report(record.into_diagnostic(origin, lacks_soa)));
             return;
         };
-        let message =
-            format!("the file is named after zone `{origin}`, but all of its records are outside that zone");
-        let hint = match self.0.iter().find(|record| record.rtype == rtype::SOA) {
-            Some(apex) => format!("rename the file to `{}.zone`", zone_file_stem(&apex.owner)),
-            None => "rename the file after the zone that it contains".into(),
+        let soa = self.0.iter().find(|record| record.rtype == rtype::SOA);
+        let apex = &soa.unwrap_or(first).owner;
+        let queried = idn::to_queried_name(apex);
+        let message = match &queried {
+            Some(queried) if queried.is_within(origin) => format!(
+                "all records are outside zone `{origin}`, because their names are in Unicode instead of \
+                 Punycode"
+            ),
+            _ => format!(
+                "the file is named after zone `{origin}`, but all of its records are outside that zone"
+            ),
+        };
+        let use_punycode =
+            |name: &Name| format!("write `{name}` in `$ORIGIN` and in fully qualified names (RFC 5891)");
+        let hint = match (queried, soa) {
+            (Some(queried), _) if queried.is_within(origin) => use_punycode(origin),
+            (Some(queried), Some(_)) => {
+                format!(
+                    "rename the file to `{}.zone`, and {}",
+                    zone_file_stem(&queried),
+                    use_punycode(&queried)
+                )
+            }
+            (None, Some(_)) => format!("rename the file to `{}.zone`", zone_file_stem(apex)),
+            (_, None) => "rename the file after the zone that it contains".into(),
         };
         collector.report(Diagnostic::error(first.span.clone(), message).with_hint(hint));
     }
@@ -79,6 +100,12 @@ impl OutOfZoneRecord {
                     _ => "remove the record; it belongs to another zone".into(),
                 },
             ),
+        };
+        let hint = match idn::to_queried_name(&owner).filter(|queried| queried.is_within(origin)) {
+            Some(queried) => {
+                format!("use the Punycode form `{queried}`, which is the name that clients query (RFC 5891)")
+            }
+            None => hint,
         };
         match rtype == rtype::SOA && lacks_soa {
             true => {

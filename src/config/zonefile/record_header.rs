@@ -109,6 +109,17 @@ pub(super) fn is_class_name(text: &str) -> bool {
 const SIGNING_TYPES: [u16; 6] =
     [rtype::SIG, rtype::NXT, rtype::RRSIG, rtype::NSEC, rtype::NSEC3, rtype::NSEC3PARAM];
 
+/// Words that other products write in place of a record type, each with what it means and the `import`
+/// format that converts it.
+const VENDOR_TYPES: [(&str, &str, &str); 6] = [
+    ("AWS", "a Route 53 alias as exported by cli53", "route53"),
+    ("R53_ALIAS", "a Route 53 alias as exported by DNSControl", "dnscontrol"),
+    ("AZURE_ALIAS", "an Azure alias as exported by DNSControl", "dnscontrol"),
+    ("DYNA", "a gdnsd dynamic record", "gdnsd"),
+    ("DYNC", "a gdnsd dynamic record", "gdnsd"),
+    ("LUA", "a PowerDNS Lua record", "pdns"),
+];
+
 /// Parses `token` as a record type, rejecting meta types and the types that signing adds.
 fn parse_record_type(text: &str, token: ZoneToken) -> Result<u16, ZoneSyntaxError> {
     let raw = token.raw_text(text);
@@ -124,6 +135,12 @@ fn parse_record_type(text: &str, token: ZoneToken) -> Result<u16, ZoneSyntaxErro
                 "use a CNAME record; at the zone apex, or wherever else a CNAME is not allowed, define a \
                  service instead",
             ));
+        }
+        if let Some((_, what, importer)) =
+            VENDOR_TYPES.iter().find(|(name, ..)| raw.eq_ignore_ascii_case(name))
+        {
+            return Err(error
+                .with_hint(format!("this is {what}; run `steerdns import {importer}` to convert the zone")));
         }
         return Err(match suggest_record_type(raw) {
             Some(closest) => error.with_hint(format!("did you mean `{closest}`?")),

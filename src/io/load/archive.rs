@@ -4,8 +4,8 @@ use std::io::{self, Read};
 
 use flate2::read::MultiGzDecoder;
 
-use super::disk::has_mmdb_marker;
 use steerdns_config::text::archives::ArchiveFormat;
+use steerdns_config::text::file_kind::{FileKind, has_mmdb_marker};
 use steerdns_config::text::wording::{format_list, format_value};
 use steerdns_core::topology::geo::database::DatabaseError;
 
@@ -16,17 +16,18 @@ const MAX_UNPACKED_BYTES: u64 = 1 << 30;
 const MAX_LISTED_NAMES: usize = 5;
 
 /// Unpacks the .mmdb GeoIP database from `bytes`, the contents of the gzip or tar file `name`. Returns
-/// `bytes` unchanged if they are not an archive.
+/// `bytes` unchanged if they are not an archive, and fails if they are recognizably another kind of file.
 pub(super) fn extract_database(name: &str, bytes: Vec<u8>) -> Result<Vec<u8>, DatabaseError> {
     let invalid = |cause: String| DatabaseError::Corrupt { name: name.into(), cause };
     let corrupt_archive = |error: io::Error| {
         invalid(format!("cannot unpack the archive: {}", format_value(&error.to_string())))
     };
-    let format = ArchiveFormat::detect(&bytes);
-    let bytes = match format {
-        None => return Ok(bytes),
-        Some(ArchiveFormat::Gzip) => gunzip(&bytes, MAX_UNPACKED_BYTES).map_err(corrupt_archive)?,
-        Some(ArchiveFormat::Tar) => bytes,
+    let bytes = match FileKind::detect(&bytes) {
+        None | Some(FileKind::GeoipDatabase) => return Ok(bytes),
+        Some(FileKind::Archive(ArchiveFormat::Gzip)) => {
+            gunzip(&bytes, MAX_UNPACKED_BYTES).map_err(corrupt_archive)?
+        }
+        Some(FileKind::Archive(ArchiveFormat::Tar)) => bytes,
         Some(other) => return Err(invalid(format!("the file {}", other.error_message()))),
     };
     let mut bytes = match ArchiveFormat::detect(&bytes) {

@@ -6,6 +6,7 @@ use std::io::{self, Read, Seek, SeekFrom};
 use std::path::Path;
 
 use steerdns_config::read::FileSystem;
+use steerdns_config::text::file_kind::{MMDB_MARKER_WINDOW_BYTES, has_mmdb_marker};
 
 /// Returns the functions through which the configuration loader reads files and lists directories on the
 /// local disk.
@@ -17,10 +18,6 @@ pub fn local_file_system() -> FileSystem<'static> {
 const MAX_FILE_BYTES: u64 = 128 << 20;
 /// The maximum size of a GeoIP database. Real ones are smaller.
 const MAX_DATABASE_BYTES: u64 = 4 << 30;
-/// The marker that precedes the metadata at the end of a GeoIP database, and its maximum distance from the
-/// end.
-const MMDB_MARKER: &[u8] = b"\xab\xcd\xefMaxMind.com";
-const MMDB_MARKER_WINDOW_BYTES: u64 = 128 << 10;
 
 /// Reads an entire file.
 ///
@@ -58,12 +55,6 @@ fn is_mmdb_file(file: &mut File, len: u64) -> io::Result<bool> {
     file.by_ref().take(MMDB_MARKER_WINDOW_BYTES).read_to_end(&mut tail)?;
     file.rewind()?;
     Ok(has_mmdb_marker(&tail))
-}
-
-/// Returns whether `bytes` look like a GeoIP database: the .mmdb metadata marker appears near their end.
-pub(super) fn has_mmdb_marker(bytes: &[u8]) -> bool {
-    let tail = &bytes[bytes.len().saturating_sub(MMDB_MARKER_WINDOW_BYTES as usize)..];
-    tail.windows(MMDB_MARKER.len()).any(|window| window == MMDB_MARKER)
 }
 
 /// Opens a regular file. Also opens a directory, so that reading it fails with the operating system's own
@@ -109,6 +100,8 @@ pub fn list_entries(directory: &Path) -> io::Result<Vec<String>> {
 
 #[cfg(test)]
 mod tests {
+    use steerdns_config::text::file_kind::MMDB_MARKER;
+
     use super::*;
 
     #[test]

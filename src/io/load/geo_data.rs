@@ -153,10 +153,10 @@ impl GeoData {
     ) {
         for path in &geoip.geofeeds {
             let Some(bytes) = read_source_file(path, file_system, diagnostics) else { continue };
-            if let Some(packing) = ArchiveFormat::detect(&bytes) {
+            if let Some(kind) = csv::detect_undecodable(&bytes) {
                 let name = path.value.to_string_lossy();
                 diagnostics.push(
-                    Diagnostic::error(path.span.clone(), format!("`{name}` {}", packing.error_message()))
+                    Diagnostic::error(path.span.clone(), format!("`{name}` {}", kind.error_message()))
                         .with_external_file(&name),
                 );
                 continue;

@@ -42,6 +42,7 @@ use steerdns_config::read::FileSystem;
 use steerdns_config::server::ServerConfig;
 use steerdns_config::server::git::{CURRENT_LINK, GitConfig};
 use steerdns_config::tables::rtt;
+use steerdns_config::text::file_kind::FileKind;
 use steerdns_config::validate::ValidatedConfig;
 use steerdns_core::authority::plan::Plan;
 use steerdns_core::authority::plan::router::{build_maps, collect_map_specs};
@@ -507,7 +508,7 @@ pub fn read_server_config(config_path: &Path) -> Result<ServerConfig, Vec<Diagno
 /// Parses as much of steerdns.toml as possible, and returns the result together with its diagnostics.
 ///
 /// # Errors
-/// Fails if steerdns.toml cannot be read at all.
+/// Fails if steerdns.toml cannot be read at all, or is another kind of file.
 pub fn read_server_config_lenient(
     config_path: &Path,
 ) -> Result<(ServerConfig, Vec<Diagnostic>), Vec<Diagnostic>> {
@@ -520,6 +521,9 @@ pub fn read_server_config_lenient(
             _ => format!("cannot read `{path}`: {error}"),
         })]
     })?;
+    if let Some(kind) = FileKind::detect(&bytes) {
+        return Err(vec![Diagnostic::global_error(format!("`{path}` {}", kind.error_message()))]);
+    }
     let mut diagnostics = Vec::new();
     let text = String::from_utf8(bytes).unwrap_or_else(|error| {
         diagnostics.push(Diagnostic::global_error(format!("`{path}` is not valid UTF-8 text")));

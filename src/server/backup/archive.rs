@@ -15,6 +15,8 @@ use tar::{Builder, EntryType, Header};
 
 use super::entry_path::EntryPath;
 use super::owner::FileOwnership;
+use steerdns_config::text::archives::ArchiveFormat;
+use steerdns_config::text::file_kind::FileKind;
 use steerdns_core::authority::plan::input::GitCommit;
 
 /// The archive format version. No other version is read or written.
@@ -168,7 +170,8 @@ impl BackupArchive {
     /// The file is not a backup, or is corrupt. The message does not include the path.
     pub(super) fn open(path: &Path) -> Result<BackupArchive, String> {
         let file = File::open(path).map_err(|error| error.to_string())?;
-        let (manifest, files) = verify_archive(&file)?;
+        let (manifest, files) =
+            verify_archive(&file).map_err(|reason| describe_wrong_kind(&file).unwrap_or(reason))?;
         Ok(BackupArchive { file, manifest, files })
     }
 
@@ -187,6 +190,21 @@ impl BackupArchive {
         is_intact
             .then_some(bytes)
             .ok_or_else(|| io::Error::other("the archive changed while it was being read"))
+    }
+}
+
+/// Returns what a `file` that is not a valid backup really is and what to do, if its first bytes show that.
+fn describe_wrong_kind(file: &File) -> Option<String> {
+    let mut start = [0; 1024];
+    let len = file.read_at(&mut start, 0).ok()?;
+    match FileKind::detect(&start[..len])? {
+        FileKind::Archive(ArchiveFormat::Tar) => None,
+        FileKind::Archive(format) => Some(format!(
+            "the file is compressed, but a backup is a plain tar archive; run `{} FILE > backup.tar`, and \
+             restore that file",
+            format.extract_command()
+        )),
+        kind => Some(format!("the file {}", kind.error_message())),
     }
 }
 

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use super::read_credentials;
 use steerdns_config::server::ServerConfig;
 use steerdns_config::server::fleet::FleetConfig;
+use steerdns_config::text::file_kind::FileKind;
 use steerdns_config::text::wording::invalid_key_reason;
 use steerdns_io::fleet::credentials::FleetCredentials;
 use steerdns_io::load::disk::read_file;
@@ -74,8 +75,12 @@ fn issue_own_credentials(
     let pem = read_file(ca_key_file).map_err(|error| format!("cannot read the CA key `{path}`: {error}"))?;
     let stored = read_credentials(state_dir).ok();
     let credentials =
-        FleetCredentials::from_shared_ca_key(name, &String::from_utf8_lossy(&pem), stored.as_ref())
-            .map_err(|reason| format!("cannot use the CA key `{path}`: {reason}"))?;
+        FleetCredentials::from_shared_ca_key(name, &String::from_utf8_lossy(&pem), stored.as_ref()).map_err(
+            |reason| match FileKind::detect(&pem) {
+                Some(kind) => format!("the CA key `{path}` {}", kind.error_message()),
+                None => format!("cannot use the CA key `{path}`: {reason}"),
+            },
+        )?;
     if stored.as_ref() == Some(&credentials) {
         return Ok(credentials);
     }

@@ -461,3 +461,18 @@ fn a_malicious_or_corrupt_archive_changes_nothing() {
     }
     assert_eq!(read_tree(&target).len(), 1, "only the symlink exists");
 }
+
+#[test]
+fn file_that_is_not_a_backup_is_identified() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("backup.tar");
+    for (bytes, advice) in [
+        (&b"version https://git-lfs.github.com/spec/v1\n"[..], "`git lfs pull`"),
+        (b"\x1f\x8b\x08\0", "`gzip -dc FILE > backup.tar`"),
+    ] {
+        fs::write(&path, bytes).unwrap();
+        let message =
+            run_rejected(&["restore", path.to_str().unwrap()], &dir.path().join("steerdns.toml"), dir.path());
+        assert!(message.contains(advice), "{message}");
+    }
+}

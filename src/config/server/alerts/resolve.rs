@@ -14,6 +14,8 @@ use super::raw::{
 };
 use crate::diagnostic::{Diagnostic, SourceSpan};
 use crate::document::SpannedValue;
+use crate::read::unusable_file_error;
+use crate::text::file_kind::{FileKind, explain_parse_failure};
 use crate::text::wording::format_value;
 use steerdns_core::observability::alert::receiver::{
     AlertReceiver, AlertingConfig, ChatBotConfig, DeliveryMethod, EmailConfig, ExecReceiverConfig, HttpProxy,
@@ -170,8 +172,16 @@ fn read_text_file(
     read_file: &dyn Fn(&Path) -> io::Result<Vec<u8>>,
     diagnostics: &mut Vec<Diagnostic>,
 ) -> Option<String> {
-    let Ok(text) = String::from_utf8(read_file_bytes(path, read_file, diagnostics)?) else {
-        diagnostics.push(file_error(path, "is not valid UTF-8").with_hint("save the file as UTF-8 text"));
+    let bytes = read_file_bytes(path, read_file, diagnostics)?;
+    // A single line could be a password, whatever it looks like.
+    let is_wrong_kind = || bytes.trim_ascii().contains(&b'\n') && FileKind::detect(&bytes).is_some();
+    let Some(text) = std::str::from_utf8(&bytes).ok().filter(|_| !is_wrong_kind()) else {
+        diagnostics.push(unusable_file_error(
+            path,
+            &bytes,
+            "is not valid UTF-8",
+            "save the file as UTF-8 text",
+        ));
         return None;
     };
     Some(text.trim_start_matches('\u{feff}').to_owned())
@@ -187,7 +197,7 @@ fn read_secret_file(
 ) -> Option<SecretString> {
     let text = read_text_file(path, read_file, diagnostics)?;
     let mut reject = |problem: &str| {
-        diagnostics.push(file_error(path, problem));
+        diagnostics.push(file_error(path, &explain_parse_failure(text.as_bytes(), problem)));
         None
     };
     match text.trim() {
@@ -215,9 +225,12 @@ fn read_root_certificates(
     let pem = read_file_bytes(path, read_file, diagnostics)?;
     let marker = b"-----BEGIN CERTIFICATE-----";
     if !pem.windows(marker.len()).any(|window| window == marker) {
-        diagnostics.push(
-            file_error(path, "contains no certificates").with_hint("use a certificate file in PEM format"),
-        );
+        diagnostics.push(unusable_file_error(
+            path,
+            &pem,
+            "contains no certificates",
+            "use a certificate file in PEM format",
+        ));
         return None;
     }
     Some(pem.into())
