@@ -46,6 +46,7 @@ mod geo_files;
 mod geoip;
 mod history;
 mod ignored_files;
+mod init_inputs;
 mod inventory;
 mod layering;
 mod learn;

@@ -56,7 +56,12 @@ fn every_reader_reports_one_error_with_the_fix() {
             ),
             "ana.token",
         ),
-        (ConfigDir::new("[alert.to.chat]\nkind = \"slack\"\ntoken_file = \"chat.token\"\n"), "chat.token"),
+        (
+            ConfigDir::new(
+                "[alert.to.chat]\nkind = \"slack\"\nurl = \"https://chat.example/{{token}}\"\ntoken_file = \"chat.token\"\n",
+            ),
+            "chat.token",
+        ),
     ];
     for (dir, file) in readers {
         for (bytes, advice) in WRONG_FILES {

@@ -253,6 +253,36 @@ fn interactive_init_prompts_again_after_invalid_input() {
 }
 
 #[test]
+fn interactive_init_lists_the_candidates_for_an_ambiguous_city() {
+    let dir = tempfile::tempdir().unwrap();
+    let keys = "live.example.com\nSan Jose\n3\n2\n192.0.2.1\n\nplay,ingest=rtmp\nhttp/healthz\n\n";
+    let (code, output) = run_init_interactive(dir.path(), keys);
+    assert_eq!(code, 0, "{output}");
+    for part in ["1) San Francisco (US)", "san-jose  San José (CR)", "http:80/healthz", "rtmp:1935"] {
+        assert!(output.contains(part), "{part}: {output}");
+    }
+}
+
+#[test]
+fn google_regions_and_a_list_of_services_are_written_as_meant() {
+    let dir = tempfile::tempdir().unwrap();
+    let flags = "--zone 直播。example.com --cluster us-west1=192.0.2.1 --cluster us-west2=192.0.2.2 \
+                 --cluster us-central1=192.0.2.3 --service play=http/healthz,ingest=rtmp";
+    let (code, output) = run_init(dir.path(), flags);
+    assert!(code == 0 && output.contains("ingest.xn--z6ut02b.example.com"), "{output}");
+    let clusters = read_file(dir.path(), "zones/clusters.toml");
+    for part in [
+        "[cluster.us-west1]\nplace = \"Portland, Oregon\"",
+        "[cluster.us-west2]\nplace = \"Los Angeles\"",
+        "[cluster.us-central1]\nplace = \"Council Bluffs\"",
+        "path = \"/healthz\"",
+    ] {
+        assert!(clusters.contains(part), "{part}: {clusters}");
+    }
+    assert_check_is_clean(dir.path());
+}
+
+#[test]
 fn existing_files_are_replaced_only_with_force_and_are_backed_up() {
     let dir = tempfile::tempdir().unwrap();
     let (dir, flags) = (dir.path(), format!("{ZONE_FLAG} --cluster sin=192.0.2.11"));
@@ -288,6 +318,8 @@ fn invalid_flags_are_reported_with_a_hint_and_nothing_is_written() {
         ("", 2, "--zone and --cluster are required"),
         ("--cluster hq=192.0.2.1", 2, "add `--place hq=CITY`"),
         ("--cluster Mumbay=192.0.2.1", 2, "did you mean `Mumbai`"),
+        ("--cluster 圣何塞=192.0.2.1", 2, "`圣何塞, US`"),
+        ("--cluster sin=192.0.2.1 --service a=http/ok,b=9000", 2, "repeat `--service`"),
         ("--cluster sin", 2, "expected NAME=NODES"),
         ("--cluster sin=", 2, "at least one node"),
         ("--cluster sin=192.0.2.1:80", 2, "use `192.0.2.1`"),

@@ -36,23 +36,24 @@ pub(crate) struct InitArgs {
     zone: Option<String>,
     /// Cluster and its node addresses; may be repeated.
     ///
-    /// If NAME is a city or an airport code, it also sets the cluster's location. Separate nodes with commas,
-    /// and join the addresses of one node with `+`. Append `@ADDRESS:PORT` to a node to send its health
-    /// checks to a different address.
+    /// If NAME is a city, an airport code or a cloud region, it also sets the cluster's location. Separate
+    /// nodes with commas, and join the addresses of one node with `+`. Append `@ADDRESS:PORT` to a node to
+    /// send its health checks to a different address.
     #[arg(long = "cluster", value_name = "NAME=NODES")]
     clusters: Vec<String>,
-    /// Location of a cluster, if it cannot be inferred from the name: a city, an airport code, or
-    /// LATITUDE,LONGITUDE; may be repeated
+    /// Location of a cluster, if it cannot be inferred from the name: a city, an airport code, a cloud
+    /// region, or LATITUDE,LONGITUDE; may be repeated
     #[arg(long = "place", visible_alias = "location", value_name = "NAME=LOCATION")]
     locations: Vec<String>,
-    /// Service name in the zone, and its health check; may be repeated [default: play=http:80].
+    /// Service name in the zone, and its health check; may be repeated or a comma-separated list [default:
+    /// play=http:80].
     ///
     /// CHECK is `KIND[:PORT][/PATH]`, where KIND is tcp, tls, http, https, hls, flv, rtmp, rtmps or srt. If
     /// CHECK is only a port number, the kind is inferred: http for 80 and 8080, https for 443 and 8443, rtmp
     /// for 1935, and tcp for any other port. Without a PATH, the check accepts any response and any
     /// certificate.
-    #[arg(long = "service", value_name = "NAME[=CHECK]", value_parser = input::parse_service)]
-    services: Vec<InitService>,
+    #[arg(long = "service", value_name = "NAME[=CHECK]")]
+    services: Vec<String>,
     /// Public IP addresses of your nameservers, or their hostnames if these are in another zone [default: two
     /// placeholder addresses].
     ///
@@ -111,10 +112,15 @@ impl InitArgs {
         let zone = self.zone.clone().unwrap_or_default();
         let nameservers = input::parse_nameservers(&self.nameservers.join(","), &zone);
         let is_packaged = self.into.canonicalize().is_ok_and(|into| into == Path::new(PACKAGED_CONFIG_DIR));
+        let mut services = Vec::new();
+        for flag in &self.services {
+            let flag_error = |message| format!("--service {}: {message}", format_value(flag));
+            services.extend(input::parse_services(flag).map_err(flag_error)?);
+        }
         Ok(InitConfig {
             zone,
             clusters: self.parse_clusters()?,
-            services: self.services.clone(),
+            services,
             nameservers: nameservers.map_err(|message| format!("--nameserver: {message}"))?,
             listen: self.listen.clone(),
             admin: self.admin,
@@ -137,6 +143,7 @@ impl InitArgs {
             locations.push((
                 input::parse_cluster_name(name).map_err(flag_error)?.0,
                 input::parse_location(location).map_err(flag_error)?,
+                location,
             ));
         }
         let mut clusters: Vec<InitCluster> = Vec::new();
@@ -145,20 +152,27 @@ impl InitArgs {
             let (name, nodes) = flag
                 .split_once('=')
                 .ok_or_else(|| flag_error("expected NAME=NODES, such as `sin=192.0.2.11`".into()))?;
-            let ((key, inferred), nodes) = (
+            let ((key, place), nodes) = (
                 input::parse_cluster_name(name).map_err(flag_error)?,
                 input::parse_nodes(nodes).map_err(flag_error)?,
             );
-            let given = locations.iter().rfind(|(name, _)| *name == key).map(|(_, location)| *location);
-            let location =
-                given.or(inferred).ok_or_else(|| flag_error(input::missing_location_message(&key)))?;
+            let given = locations.iter().rfind(|(name, ..)| *name == key);
+            let (location, text) = given
+                .map(|(_, location, text)| (*location, *text))
+                .or_else(|| Some((InitLocation::City(place.city()?), name)))
+                .ok_or_else(|| flag_error(input::missing_location_message(name, &key, &place)))?;
             match clusters.iter_mut().find(|cluster| cluster.key == key) {
                 Some(cluster) => cluster.nodes.extend(nodes),
-                None => clusters.push(InitCluster { key, location, nodes }),
+                None => {
+                    if let Some(note) = input::assumed_region_note(text, &key) {
+                        eprintln!("steerdns: {note}");
+                    }
+                    clusters.push(InitCluster { key, location, nodes });
+                }
             }
         }
-        match locations.iter().find(|(key, _)| clusters.iter().all(|cluster| cluster.key != *key)) {
-            Some((key, _)) => Err(format!("--place {key}: unknown cluster; define it with --cluster")),
+        match locations.iter().find(|(key, ..)| clusters.iter().all(|cluster| cluster.key != *key)) {
+            Some((key, ..)) => Err(format!("--place {key}: unknown cluster; define it with --cluster")),
             None => Ok(clusters),
         }
     }
@@ -196,9 +210,17 @@ impl InitArgs {
             };
             vec![cluster.key.clone(), location, format_count(cluster.nodes.len(), "node")]
         };
-        let rows: Vec<_> = starter.clusters.iter().map(row).collect();
-        report += "\n";
-        report.extend(format_table(&rows, false).iter().map(|line| format!("  {line}\n")));
+        let service_row = |service: &InitService| {
+            let (kind, port) = starter.check_protocol(service);
+            let path = service.path.as_deref().unwrap_or_default();
+            vec![starter.service_fqdn(service), format!("health check {kind}:{port}{path}")]
+        };
+        let cluster_rows: Vec<_> = starter.clusters.iter().map(row).collect();
+        let service_rows: Vec<_> = starter.services.iter().map(service_row).collect();
+        for rows in [cluster_rows, service_rows] {
+            report += "\n";
+            report.extend(format_table(&rows, false).iter().map(|line| format!("  {line}\n")));
+        }
         for service in starter.services.iter().filter(|service| service.kind == "tcp") {
             let (name, port) = (&service.name, service.port);
             report += &format!(

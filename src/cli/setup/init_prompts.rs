@@ -2,7 +2,8 @@
 
 use std::io::BufRead;
 
-use steerdns_config::init::{InitCluster, InitConfig, InitLocation, input};
+use steerdns_config::init::{InitCluster, InitConfig, InitLocation, InitService, input};
+use steerdns_core::topology::geo::places::PlaceMatch;
 
 /// The default name of the steered service.
 pub(crate) const DEFAULT_SERVICE: &str = "play";
@@ -15,7 +16,9 @@ pub(crate) fn prompt_for_missing(starter: &mut InitConfig, input: &mut impl BufR
             prompt_until_valid(input, "Zone to serve (such as live.example.com)", input::parse_host_name)?;
     }
     if starter.clusters.is_empty() {
-        eprintln!("\nName each cluster after its city (such as Mumbai) or airport code (such as sin).");
+        eprintln!(
+            "\nName each cluster after its city (such as Mumbai), airport code (such as sin) or cloud region."
+        );
         while let Some(cluster) = prompt_for_cluster(&starter.clusters, input)? {
             starter.clusters.push(cluster);
         }
@@ -23,17 +26,12 @@ pub(crate) fn prompt_for_missing(starter: &mut InitConfig, input: &mut impl BufR
     if starter.services.is_empty() {
         let question =
             format!("\nService name (clients will query NAME.{}) [{DEFAULT_SERVICE}]", starter.zone);
-        let name = prompt_until_valid(input, &question, |name| {
-            input::parse_service(non_empty_or(name, DEFAULT_SERVICE))
-        })?
-        .name;
-        let question =
-            format!("Health check (such as http/healthz, https:8443/ok or rtmp) [{}]", input::DEFAULT_CHECK);
-        let service = |check: &str| match check {
-            "" => input::parse_service(&name),
-            _ => input::parse_service(&format!("{name}={check}")),
-        };
-        starter.services.push(prompt_until_valid(input, &question, service)?);
+        let services = prompt_until_valid(input, &question, |names| {
+            input::parse_services(non_empty_or(names, DEFAULT_SERVICE))
+        })?;
+        for service in services {
+            starter.services.extend(prompt_for_check(service, input)?);
+        }
     }
     if starter.nameservers.is_empty() {
         let question = "\nPublic IP addresses of your nameservers (leave empty to set them later)";
@@ -42,6 +40,39 @@ pub(crate) fn prompt_for_missing(starter: &mut InitConfig, input: &mut impl BufR
     }
     eprintln!();
     Ok(())
+}
+
+/// Asks the user of `steerdns init` for the health check of `service`, unless it already has one. Returns the
+/// service, followed by any further services that the answer lists.
+fn prompt_for_check(service: InitService, input: &mut impl BufRead) -> Result<Vec<InitService>, String> {
+    if !service.has_default_check {
+        return Ok(vec![service]);
+    }
+    let (name, default) = (&service.name, input::DEFAULT_CHECK);
+    let question =
+        format!("Health check for {name} (such as http/healthz, https:8443/ok or rtmp) [{default}]");
+    prompt_until_valid(input, &question, |check| match check {
+        "" => Ok(vec![service.clone()]),
+        _ => input::parse_services(&format!("{name}={check}")),
+    })
+}
+
+/// Returns the location of a cluster whose name gave the result `place`. Unless the name identifies exactly
+/// one city, lists the cities that it may mean and asks the user of `steerdns init`.
+fn prompt_for_location(place: &PlaceMatch, input: &mut impl BufRead) -> Result<InitLocation, String> {
+    if let PlaceMatch::Found(city) = *place {
+        return Ok(InitLocation::City(city));
+    }
+    let candidates = place.candidates();
+    for (number, city) in (1..).zip(&candidates) {
+        eprintln!("  {number}) {} ({})", city.name, city.country());
+    }
+    let listed = if candidates.is_empty() { "" } else { "number from the list, " };
+    let question = format!("  Location ({listed}city, airport code, cloud region, or latitude,longitude)");
+    prompt_until_valid(input, &question, |answer| {
+        let chosen = answer.parse::<usize>().ok().and_then(|number| candidates.get(number.checked_sub(1)?));
+        chosen.map_or_else(|| input::parse_location(answer), |&city| Ok(InitLocation::City(city)))
+    })
 }
 
 /// Asks the user of `steerdns init` for the name, location and nodes of one more cluster, in addition to the
@@ -66,15 +97,8 @@ fn prompt_for_cluster(
             named => Ok(Some(named)),
         }
     })?;
-    let Some((key, location)) = named else { return Ok(None) };
-    let location = match location {
-        Some(location) => location,
-        None => prompt_until_valid(
-            input,
-            "  Location (city, airport code, or latitude,longitude)",
-            input::parse_location,
-        )?,
-    };
+    let Some((key, place)) = named else { return Ok(None) };
+    let location = prompt_for_location(&place, input)?;
     let city = match location {
         InitLocation::City(city) => format!(" in {} ({})", city.name, city.country()),
         InitLocation::Point(_) => String::new(),

@@ -5,10 +5,19 @@ use crate::document::ConfigValue;
 use crate::text::wording::{closest_match, format_list, format_value};
 use steerdns_core::topology::geo::cities::{self, DataCenterCity};
 use steerdns_core::topology::geo::location::GeoPoint;
+use steerdns_core::topology::geo::places::{self, PlaceMatch};
 
-/// Parses `[latitude, longitude]`, a city name or an airport code.
+/// A `place` is reported if it is located farther than this from the city that it names exactly.
+const MISREAD_KM: f64 = 100.0;
+
+/// Parses `[latitude, longitude]`, a city name, an airport code or a cloud region.
 pub(crate) fn parse_location(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<GeoPoint> {
     if let Some(text) = value.as_str() {
+        // A value that earlier releases accept must keep its location, even where that is wrong.
+        if let [city] = cities::find_by_name(text)[..] {
+            diagnostics.extend(lint_misread_city(value, text, city));
+            return Some(city.point());
+        }
         let (message, hint) = match (resolve_city(text), parse_coordinates(text)) {
             (Ok(city), _) => return Some(city.point()),
             (_, Some((lat, lon))) => {
@@ -37,6 +46,26 @@ pub(crate) fn parse_location(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diag
     validate_coordinates(lat, lon, format_point).map_err(report).ok()
 }
 
+/// Returns a note if `text`, the string in the TOML `value`, is located in `city` only because its spelling
+/// is similar, and really names a place elsewhere.
+fn lint_misread_city(value: &ConfigValue<'_>, text: &str, city: &DataCenterCity) -> Option<Diagnostic> {
+    let named = places::find_place(text).city()?;
+    (named.point().distance_km(city.point()) > MISREAD_KM).then(|| {
+        let message = format!(
+            "`{}` is in {}, but is read as {} for compatibility with earlier releases",
+            format_value(text),
+            named.name,
+            city.name
+        );
+        let hint = format!(
+            "use `place = {}`, or `place = {}` to keep the location",
+            format_city(named),
+            format_city(city)
+        );
+        Diagnostic::note(value.span.clone(), message).with_hint(hint)
+    })
+}
+
 /// Returns the point at these coordinates, or an error message and a hint if they are out of range.
 /// `format_example` formats a point for the hint, in the syntax that the caller accepts.
 pub(crate) fn validate_coordinates(
@@ -53,30 +82,49 @@ pub(crate) fn validate_coordinates(
     })
 }
 
-/// Looks up a city name or airport code in the built-in city list. Returns an error message and a hint if it
-/// is unknown or ambiguous.
+/// Looks up a city name, airport code or cloud region in the built-in tables. Returns an error message and a
+/// hint if it is unknown or ambiguous.
 pub(crate) fn resolve_city(text: &str) -> Result<&'static DataCenterCity, (String, String)> {
-    match &cities::find_by_name(text)[..] {
-        [city] => Ok(city),
-        [] => {
-            let hint = match suggest_city(text) {
-                Some(name) => format!("did you mean `{name}`? If not, specify the latitude and longitude"),
+    match places::find_place(text) {
+        PlaceMatch::Found(city) | PlaceMatch::Assumed { city, .. } => Ok(city),
+        PlaceMatch::Unknown(similar) => {
+            let hint = match format_suggestions(text, &similar) {
+                Some(names) => format!("did you mean {names}? If not, specify the latitude and longitude"),
                 None => "use the name of a large city nearby, or specify the latitude and longitude".into(),
             };
             Err((format!("unknown city or airport code `{}`", format_value(text)), hint))
         }
-        matches => {
-            let candidates = matches.iter().map(|city| format!("{}, {}", text.trim(), city.country()));
-            let hint = format!("use {}", format_list(&candidates.collect::<Vec<_>>(), "or"));
+        PlaceMatch::Ambiguous(candidates) => {
+            let hint = format!("use {}", format_candidates(text, &candidates));
             Err((format!("ambiguous city name `{}`", format_value(text)), hint))
         }
     }
 }
 
+/// Lists the `candidates` for the ambiguous name `text`, each in a spelling that identifies it, such as
+/// `` `San Jose, US` or `San Jose, CR` ``.
+pub(crate) fn format_candidates(text: &str, candidates: &[&'static DataCenterCity]) -> String {
+    let spelling = |city: &&'static DataCenterCity| {
+        let qualified = format!("{}, {}", text.trim(), city.country());
+        if places::find_place(&qualified).city() == Some(*city) { qualified } else { unambiguous_name(city) }
+    };
+    format_list(&candidates.iter().map(spelling).collect::<Vec<_>>(), "or")
+}
+
+/// Lists what the unknown location `text` may mean: the city that it may be a typo of, or else the `similar`
+/// cities that it mentions. Returns `None` if there are none.
+pub(crate) fn format_suggestions(text: &str, similar: &[&'static DataCenterCity]) -> Option<String> {
+    let names: Vec<String> = match suggest_city(text) {
+        Some(name) => vec![name.into()],
+        None => similar.iter().map(|city| unambiguous_name(city)).collect(),
+    };
+    (!names.is_empty()).then(|| format_list(&names, "or"))
+}
+
 /// Returns the city name that `text` may be a typo of. Airport codes get no suggestion, because almost any
 /// three letters have a close match.
-pub(crate) fn suggest_city(text: &str) -> Option<&'static str> {
-    let names = cities::all_cities().filter_map(|city| city.name.split(',').next());
+fn suggest_city(text: &str) -> Option<&'static str> {
+    let names = places::known_cities().filter_map(|city| city.name.split(',').next());
     closest_match(text, names).filter(|_| text.chars().count() > 3)
 }
 
@@ -94,8 +142,13 @@ pub fn format_point(point: GeoPoint) -> String {
 /// Formats a city as a quoted TOML string for a cluster's `place` (location) key. Adds the country if the
 /// name is ambiguous.
 pub(crate) fn format_city(city: &DataCenterCity) -> String {
-    match cities::find_by_name(city.name).len() {
-        1 => format!("\"{}\"", city.name),
-        _ => format!("\"{}, {}\"", city.name, city.country()),
+    format!("\"{}\"", unambiguous_name(city))
+}
+
+/// Returns the name of `city`, followed by its country if another city has the same name.
+fn unambiguous_name(city: &DataCenterCity) -> String {
+    match places::find_place(city.name) {
+        PlaceMatch::Ambiguous(_) => format!("{}, {}", city.name, city.country()),
+        _ => city.name.into(),
     }
 }

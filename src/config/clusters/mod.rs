@@ -31,8 +31,8 @@ use steerdns_core::health::quorum::MAX_VANTAGES;
 use steerdns_core::topology::cluster::{
     CLUSTERS_MAX, FAMILY_ADDRESSES_MAX, FailbackMode, IpFamily, Node, StaticOverride,
 };
-use steerdns_core::topology::geo::cities;
 use steerdns_core::topology::geo::location::GeoPoint;
+use steerdns_core::topology::geo::places;
 
 /// Maximum number of checks; keeps check IDs small.
 pub(crate) const CHECKS_MAX: usize = 1024;
@@ -169,7 +169,7 @@ fn parse_cluster_table(
     // Use the cluster's own city in the hint for a missing `place`, because users paste the example.
     if let Some((missing, city)) = diagnostics
         .get_mut(start_index)
-        .and_then(|diagnostic| Some((diagnostic, cities::find_by_cluster_key(&key.value)?)))
+        .and_then(|diagnostic| Some((diagnostic, places::find_place(&key.value).city()?)))
     {
         missing.hint = Some(format!("for example, `place = {}`", format_city(city)));
     }

@@ -4,7 +4,11 @@ use super::external_targets::provider_name;
 use super::model::{ImportedRule, ImportedService};
 use steerdns_core::topology::geo::location::{Continent, GeoPoint};
 use steerdns_core::topology::geo::location_table::LocationTable;
-use steerdns_core::topology::geo::{cities, countries};
+use steerdns_core::topology::geo::places::PlaceMatch;
+use steerdns_core::topology::geo::{countries, places};
+
+/// Coordinates within this distance of a city are labeled with its name.
+const SAME_CITY_KM: f64 = 200.0;
 
 /// A cluster's location, and how it was determined.
 pub(super) struct LocationGuess {
@@ -21,7 +25,7 @@ pub(super) struct LocationGuess {
 /// first of these that is known:
 ///
 /// 1. The coordinates in the imported configuration.
-/// 2. The city in the site's name.
+/// 2. The city or cloud region that the site's name identifies exactly.
 /// 3. The first country or subdivision whose rule prefers the site.
 /// 4. The country where its addresses are registered.
 /// 5. The center of the first continent whose rule prefers the site.
@@ -33,9 +37,9 @@ pub(super) fn guess_site_location(
     locations: &LocationTable,
 ) -> LocationGuess {
     let site = &service.sites[site_index];
+    let named = places::find_place(&site.name);
     if let Some(target) = site.target() {
-        let city = cities::find_hub_in_name(&site.name).filter(|_| site.location.is_some());
-        let comment = city.map(|city| city.name.to_owned()).unwrap_or_default();
+        let comment = site.location.map(|location| name_of_nearby_city(&named, location)).unwrap_or_default();
         return LocationGuess {
             location: site.location,
             comment,
@@ -75,11 +79,9 @@ pub(super) fn guess_site_location(
         is_guessed,
     };
     if let Some(location) = site.location {
-        let comment =
-            cities::find_hub_in_name(&site.name).map(|city| city.name.to_owned()).unwrap_or_default();
-        return guess((location, comment), false);
+        return guess((location, name_of_nearby_city(&named, location)), false);
     }
-    if let Some(city) = cities::find_hub_in_name(&site.name) {
+    if let Some(city) = named.city() {
         return guess((city.point(), format!("{}, inferred from the name", city.name)), true);
     }
     let candidate = preferred_area.map(|(code, point)| {
@@ -107,6 +109,14 @@ pub(super) fn guess_site_location(
             .unwrap_or_else(|| (point_from_degrees(0.0, 0.0), "UNKNOWN: set the cluster's location".into())),
         true,
     )
+}
+
+/// Returns the name of the city near `location` among those that a site's name may refer to (`named`), or an
+/// empty string if there is none.
+fn name_of_nearby_city(named: &PlaceMatch, location: GeoPoint) -> String {
+    let nearby =
+        named.candidates().into_iter().find(|city| city.point().distance_km(location) <= SAME_CITY_KM);
+    nearby.map(|city| city.name.to_owned()).unwrap_or_default()
 }
 
 /// Returns a point that is close to most of a continent's population.

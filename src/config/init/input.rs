@@ -3,11 +3,14 @@
 use std::net::{IpAddr, SocketAddr};
 
 use super::{InitLocation, InitNameserver, InitNode, InitService};
-use crate::clusters::location::{parse_coordinates, resolve_city, suggest_city, validate_coordinates};
+use crate::clusters::location::{
+    format_candidates, format_suggestions, parse_coordinates, resolve_city, validate_coordinates,
+};
 use crate::text::idn;
-use crate::text::wording::{format_list, format_value, invalid_key_reason};
+use crate::text::wording::{closest_match, format_list, format_value, invalid_key_reason};
 use steerdns_core::dns::wire::name::Name;
-use steerdns_core::topology::geo::cities;
+use steerdns_core::topology::geo::cities::{self, DataCenterCity};
+use steerdns_core::topology::geo::places::{self, PlaceMatch};
 
 /// Whether a check kind takes a request path.
 #[derive(Clone, Copy, PartialEq)]
@@ -35,6 +38,9 @@ const KINDS: [(&str, Option<u16>, PathRequirement); 9] = [
 const WELL_KNOWN_PORTS: [(u16, &str); 5] =
     [(80, "http"), (8080, "http"), (443, "https"), (8443, "https"), (1935, "rtmp")];
 
+/// The lowest port that servers of any protocol commonly use.
+const UNPRIVILEGED_PORT_MIN: u16 = 1024;
+
 /// The check for a service that does not specify one.
 pub const DEFAULT_CHECK: &str = "http:80";
 
@@ -44,14 +50,15 @@ pub const DEFAULT_CHECK: &str = "http:80";
 /// The name has an invalid label, has only one label, or ends in a number.
 pub fn parse_host_name(text: &str) -> Result<String, String> {
     let text = text.trim();
-    let bare = text.strip_suffix('.').unwrap_or(text);
-    let name = idn::to_ascii_name(bare).unwrap_or_else(|| bare.into()).to_ascii_lowercase();
     let invalid_name = |reason: String| {
         format!(
             "invalid domain name `{}`: {reason}; use a name such as `live.example.com`",
             format_value(text)
         )
     };
+    let ascii = idn::to_ascii_name(text)
+        .ok_or_else(|| invalid_name("the name contains characters that browsers reject (UTS #46)".into()))?;
+    let name = ascii.strip_suffix('.').unwrap_or(&ascii).to_ascii_lowercase();
     if let Some(problem) = name.split('.').find_map(invalid_key_reason) {
         return Err(invalid_name(format!("a label {problem}")));
     }
@@ -65,35 +72,66 @@ pub fn parse_host_name(text: &str) -> Result<String, String> {
     }
 }
 
-/// Converts a cluster name given to `steerdns init` to its key in clusters.toml, and also returns its
-/// location if the name identifies a city. A city name that is not a valid label (`São Paulo`, `上海`) gets its
-/// airport code as the key.
+/// Converts a cluster name given to `steerdns init` to its key in clusters.toml, and also returns the cities
+/// that the name may refer to. A city name that is not a valid label (`São Paulo`, `上海`) gets its airport
+/// code as the key, and a longer name gets its words (`mumbai-2` for `Mumbai 2`).
 ///
 /// # Errors
-/// The name is neither a label nor a city.
-pub fn parse_cluster_name(name: &str) -> Result<(String, Option<InitLocation>), String> {
+/// The name is not a label and mentions no city.
+pub fn parse_cluster_name(name: &str) -> Result<(String, PlaceMatch), String> {
     let name = name.trim();
-    match invalid_key_reason(name) {
-        None => Ok((name.to_ascii_lowercase(), cities::find_by_cluster_key(name).map(InitLocation::City))),
-        Some(problem) => match resolve_city(name) {
-            Ok(city) => Ok((city.airport_code().into(), Some(InitLocation::City(city)))),
-            Err((message, hint)) if cities::find_by_name(name).len() > 1 => Err(format!("{message}; {hint}")),
-            Err(_) => Err(format!("the cluster name {problem}, and is not the name of a known city")),
-        },
-    }
+    let place = places::find_place(name);
+    let Some(problem) = invalid_key_reason(name) else { return Ok((name.to_ascii_lowercase(), place)) };
+    let invalid_name = || format!("the cluster name {problem}, and is not the name of a known city");
+    let code = place.candidates().first().ok_or_else(invalid_name)?.airport_code();
+    let words = places::split_into_words(name);
+    let is_plain_name = |city: &'static DataCenterCity| {
+        [name, words.join(" ").as_str()].into_iter().any(|spelling| cities::find_by_name(spelling) == [city])
+    };
+    let key = if place.city().is_some_and(is_plain_name) {
+        code.to_owned()
+    } else if words.iter().all(|word| word.is_ascii()) {
+        words.join("-")
+    } else {
+        // The numbers and Latin letters distinguish `上海1` from `上海2`.
+        let latin = words.iter().flat_map(|word| word.split(|c: char| !c.is_ascii()));
+        [code].into_iter().chain(latin.filter(|part| !part.is_empty())).collect::<Vec<_>>().join("-")
+    };
+    if invalid_key_reason(&key).is_some() { Err(invalid_name()) } else { Ok((key, place)) }
 }
 
-/// Returns the `steerdns init` error message for a cluster whose location is unknown: its name, `key`, does
-/// not identify a city, and no `--place` option gives a location.
-pub fn missing_location_message(key: &str) -> String {
-    let suggestion = suggest_city(key).map(|name| format!(" (did you mean `{name}`?)")).unwrap_or_default();
+/// Returns the `steerdns init` error message for a cluster whose `name` does not identify a city, and that no
+/// `--place` option locates. `key` is the cluster's key, and `place` has the cities that the name may mean.
+pub fn missing_location_message(name: &str, key: &str, place: &PlaceMatch) -> String {
+    if let PlaceMatch::Ambiguous(candidates) = place {
+        return format!(
+            "the cluster name is ambiguous; add `--place {key}=CITY` with {} in quotes",
+            format_candidates(name, candidates)
+        );
+    }
+    let suggestion = format_suggestions(name, &place.candidates())
+        .map(|names| format!(" (did you mean {names}?)"))
+        .unwrap_or_default();
     format!(
         "cannot infer a location from the cluster name{suggestion}; add `--place \
          {key}=CITY` or `--place {key}=LATITUDE,LONGITUDE`"
     )
 }
 
-/// Parses a city, an airport code, or `latitude,longitude`.
+/// Returns a note if `text`, which locates the cluster `key`, is taken for an AWS region although another
+/// cloud provider has a nearby region of the same name.
+pub fn assumed_region_note(text: &str, key: &str) -> Option<String> {
+    let PlaceMatch::Assumed { city, other } = places::find_place(text) else { return None };
+    Some(format!(
+        "assuming that `{}` is the AWS region in {}; for Alibaba Cloud's region in {}, use `--place {key}={}`",
+        format_value(text),
+        city.name,
+        other.name,
+        other.airport_code()
+    ))
+}
+
+/// Parses a city, an airport code, a cloud region, or `latitude,longitude`.
 ///
 /// # Errors
 /// The text is none of these.
@@ -164,6 +202,71 @@ pub fn parse_nameservers(text: &str, zone: &str) -> Result<Vec<InitNameserver>, 
 /// Returns the kind of health check, such as `http`, that a well-known port implies.
 pub(super) fn kind_for_port(port: u16) -> Option<&'static str> {
     WELL_KNOWN_PORTS.into_iter().find(|(known, _)| *known == port).map(|(_, kind)| kind)
+}
+
+/// Parses a list of services given to `steerdns init`, separated by commas, semicolons or spaces. Each has the
+/// form that [`parse_service`] describes. A separator in a path is part of the path, unless a service with a
+/// health check follows it.
+///
+/// # Errors
+/// A service is invalid, or text after a path could be either another service or part of the path.
+pub fn parse_services(text: &str) -> Result<Vec<InitService>, String> {
+    let is_separator = |c: char| is_list_separator(c) || c == ';';
+    let mut entries: Vec<String> = Vec::new();
+    for piece in text.split_inclusive(is_separator) {
+        let item = piece.trim_end_matches(is_separator);
+        let is_bare_check = !entries.is_empty() && (item.parse::<u16>().is_ok() || is_check_kind(item));
+        match entries.last_mut().filter(|entry| entry.contains('/')) {
+            Some(entry) if !starts_next_service(entry, item)? => entry.push_str(piece),
+            _ if item.is_empty() => {}
+            _ if is_bare_check => {
+                return Err(format!(
+                    "`{item}` has no service name; each service has one health check, as in `NAME={item}`"
+                ));
+            }
+            _ => entries.push(piece.into()),
+        }
+    }
+    // Only the last entry is not followed by a separator, so its path may end in a comma.
+    let last = entries.pop().unwrap_or_default();
+    let last = if last.contains('/') { last.as_str() } else { last.trim_end_matches(is_separator) };
+    entries
+        .iter()
+        .map(|entry| entry.trim_end_matches(is_separator))
+        .chain([last])
+        .map(parse_service)
+        .collect()
+}
+
+/// Returns whether `word` is a kind of health check that `steerdns init` supports, such as `http`.
+fn is_check_kind(word: &str) -> bool {
+    KINDS.iter().any(|(kind, ..)| kind.eq_ignore_ascii_case(word))
+}
+
+/// Returns whether `item` is another service such as `ingest=rtmp`, as opposed to more of the URL path at the
+/// end of `service`, which precedes it in a list.
+///
+/// # Errors
+/// Both readings are plausible.
+fn starts_next_service(service: &str, item: &str) -> Result<bool, String> {
+    let is_name = |(name, _): &(&str, &str)| *name == "@" || invalid_key_reason(name).is_none();
+    let Some((_, check)) = item.split_once('=').filter(is_name) else { return Ok(false) };
+    let word = check.trim_start_matches(':').split([':', '/']).next().unwrap_or_default();
+    let (kinds, port) = (KINDS.map(|(kind, ..)| kind), word.parse::<u16>().ok());
+    let is_check = is_check_kind(word) || port.and_then(kind_for_port).is_some();
+    let is_in_query = service.contains('?');
+    // Parameters in a URL often have numbers as values, so only a number that is typical of a port counts.
+    let is_high_port = port.is_some_and(|port| port >= UNPRIVILEGED_PORT_MIN);
+    let may_be_check = !is_in_query && (is_high_port || closest_match(word, kinds).is_some());
+    match (is_check, is_in_query) {
+        (true, false) => Ok(true),
+        (false, _) if !may_be_check => Ok(false),
+        _ => Err(format!(
+            "`{}` could be another service or part of the path; repeat `--service` for each service, or \
+             percent-encode the separator in the path, such as `%2C` for a comma",
+            format_value(item)
+        )),
+    }
 }
 
 /// Parses a steered DNS name and its health check as given to `steerdns init`: `NAME[=KIND[:PORT][/PATH]]` or
@@ -251,5 +354,10 @@ fn parse_addresses(text: &str) -> Result<Vec<IpAddr>, String> {
 
 /// Splits a list at whitespace and commas, including Chinese commas.
 fn split_list(text: &str) -> impl Iterator<Item = &str> {
-    text.split(|c: char| c.is_whitespace() || ",，、".contains(c)).filter(|item| !item.is_empty())
+    text.split(is_list_separator).filter(|item| !item.is_empty())
+}
+
+/// Returns whether `c` separates the items of a list: whitespace or a comma, including Chinese commas.
+fn is_list_separator(c: char) -> bool {
+    c.is_whitespace() || ",，、".contains(c)
 }

@@ -86,8 +86,7 @@ impl InitConfig {
     /// `service`.
     fn render_check(&self, service: &InitService) -> String {
         let comments = self.comments();
-        let inferred = self.infer_probe_protocol().filter(|_| service.has_default_check);
-        let (kind, port) = inferred.unwrap_or((service.kind, service.port));
+        let (kind, port) = self.check_protocol(service);
         let kind_line = format!("kind = \"{kind}\"");
         let mut lines = vec![
             format!("[check.{}]", service.check_key()),
@@ -126,6 +125,13 @@ impl InitConfig {
             ]);
         }
         lines.join("\n") + "\n"
+    }
+
+    /// Returns the kind (such as `http`) and the port of the health check that `steerdns init` writes for
+    /// `service`.
+    pub fn check_protocol(&self, service: &InitService) -> (&'static str, u16) {
+        let inferred = self.infer_probe_protocol().filter(|_| service.has_default_check);
+        inferred.unwrap_or((service.kind, service.port))
     }
 
     /// Infers a health check kind (such as `http`) and port from the probe addresses of the nodes given to

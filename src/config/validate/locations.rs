@@ -8,9 +8,9 @@ use crate::clusters::location::format_point;
 use crate::diagnostic::{Diagnostic, SourceSpan};
 use crate::text::wording::format_value;
 use steerdns_core::topology::cluster::ClusterId;
-use steerdns_core::topology::geo::cities;
 use steerdns_core::topology::geo::location::GeoPoint;
 use steerdns_core::topology::geo::plausibility::{LandPoints, is_within_km, typo_corrections};
+use steerdns_core::topology::geo::{cities, places};
 
 /// A location within this distance of a city belongs to it, because data centers are built in the surrounding
 /// area.
@@ -80,7 +80,7 @@ fn lint_location(
     let intended = cities::all_cities().filter_map(corrected).filter(|(city, point, _)| {
         is_at_sea
             || is_within_km(city.point(), *point, CITY_CENTER_RADIUS_KM)
-            || cities::find_by_cluster_key(key) == Some(*city)
+            || places::find_place(key).city() == Some(*city)
     });
     let intended = intended.min_by_key(|(city, point, _)| city.point().distance_km(*point) as u32);
     let subject = format!("{noun} `{}` is located", format_value(key));

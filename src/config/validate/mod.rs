@@ -26,6 +26,7 @@
 //! unused            unused checks and policies, unreachable clusters, duplicate addresses
 //! locations         coordinates that are at sea or swapped
 //! https_ports       HTTPS records of services that are checked over plain HTTP
+//! zonemd            zone digests that cannot match
 //! ```
 
 use std::collections::HashSet;

@@ -1,11 +1,9 @@
-//! Looks up cities by name, by airport code, or from a data center name.
+//! The main cities that have data centers. [`places`] finds them in what operators write.
 
 use super::cities_table::{HUBS, OTHER_CITIES};
 use super::location::{Country, GeoPoint};
+use super::places::{self, cloud_regions::CloudProvider};
 use super::subdivisions::normalize_name;
-
-/// Minimum length of a city name that is matched as a substring of a longer word.
-const SUBSTRING_LEN_MIN: usize = 6;
 
 /// A city that has data centers.
 #[derive(Debug, PartialEq)]
@@ -51,7 +49,7 @@ impl DataCenterCity {
     }
 
     /// Iterates over the city's alternative names, which are stored separated by spaces.
-    fn aliases(&self) -> impl Iterator<Item = &'static str> {
+    pub(super) fn aliases(&self) -> impl Iterator<Item = &'static str> {
         self.aliases.split(' ')
     }
 
@@ -73,13 +71,14 @@ impl DataCenterCity {
     }
 }
 
-/// Iterates over all known cities.
+/// Iterates over the main cities. [`places::known_cities`] has a few more.
 pub fn all_cities() -> impl Iterator<Item = &'static DataCenterCity> {
     HUBS.iter().chain(OTHER_CITIES)
 }
 
 /// Returns the cities that match `text`, such as `Mumbai`, `BOM`, `ap-south-1`, `孟买` or `San José, CR`.
-/// Ignores case, accents and spaces.
+/// Ignores case, common accents, spaces and hyphens, so it takes Google's `us-west1` for AWS's `us-west-1`.
+/// Existing configurations depend on these results; use [`places::find_place`] for new input.
 pub fn find_by_name(text: &str) -> Vec<&'static DataCenterCity> {
     let qualified = text.rsplit_once(',').and_then(|(name, code)| Some((name, Country::parse(code.trim())?)));
     let search = |name: &str| {
@@ -94,49 +93,10 @@ pub fn find_by_name(text: &str) -> Vec<&'static DataCenterCity> {
     }
 }
 
-/// Infers a city from a cluster's name in the configuration. Matches any known city for keys like `can`,
-/// `can2` or `guangzhou-b`, and major data center cities also for keys like `edge-ams-2`.
-pub fn find_by_cluster_key(key: &str) -> Option<&'static DataCenterCity> {
-    let unique_match = |name: &str| <[_; 1]>::try_from(find_by_name(name)).ok().map(|[city]| city);
-    let first_word = key.split(|c: char| !c.is_ascii_alphabetic()).next().unwrap_or_default();
-    let stem = key.trim_end_matches(|c: char| c.is_ascii_digit() || c == '-');
-    unique_match(key)
-        .or_else(|| unique_match(stem))
-        .or_else(|| find_hub_in_name(key))
-        .or_else(|| unique_match(first_word))
-}
-
-/// Finds the major data center city that a name refers to: `fra1`, `edge-ams-2`, `us-east-1`, or `eqiad`
-/// (some operators prefix the airport code with two letters).
+/// Finds the city of an AWS region, availability zone or local zone, such as `us-east-1` or
+/// `us-west-2-lax-1`.
 pub fn find_hub_in_name(name: &str) -> Option<&'static DataCenterCity> {
-    let name = name.to_ascii_lowercase();
-    let by_word = |name: &str| {
-        let words = name.split(|c: char| !c.is_ascii_alphabetic()).filter(|word| word.len() >= 3);
-        words.filter_map(|word| find_hub(|code| code == word)).next()
-    };
-    let by_region = || {
-        let mut codes = HUBS.iter().flat_map(|city| city.aliases().map(move |code| (city, code)));
-        let (city, code) = codes.find(|(_, code)| code.contains('-') && name.contains(code))?;
-        // A local zone is in a different city from its region: `us-west-2-lax-1`.
-        by_word(&name.replacen(code, "", 1)).or(Some(city))
-    };
-    // Matches `los-angeles`, where `los` alone would be Lagos.
-    let by_substring = || {
-        let letters: String = name.chars().filter(char::is_ascii_alphabetic).collect();
-        find_hub(|code| code.len() >= SUBSTRING_LEN_MIN && letters.contains(code))
-    };
-    let by_airport = || {
-        let airport = name.trim_end_matches(|c: char| c.is_ascii_digit());
-        let airport = airport.get(2..).filter(|_| airport.len() == 5)?;
-        find_hub(|code| code == airport)
-    };
-    by_region().or_else(by_substring).or_else(|| by_word(&name)).or_else(by_airport)
-}
-
-/// Returns the first major data center city with an alias, such as an airport code, that satisfies
-/// `predicate`.
-fn find_hub(predicate: impl Fn(&str) -> bool) -> Option<&'static DataCenterCity> {
-    HUBS.iter().find(|city| city.aliases().any(&predicate))
+    places::find_provider_region(CloudProvider::Aws, name)
 }
 
 #[cfg(test)]
@@ -145,26 +105,16 @@ mod tests {
     use crate::topology::geo::countries;
 
     #[test]
-    fn finds_city_from_data_center_name() {
+    fn finds_city_of_aws_region() {
         for (name, city) in [
-            ("us-east-1", "Ashburn, Virginia"),
-            ("fra1", "Frankfurt"),
-            ("edge-ams-02", "Amsterdam"),
-            ("eqiad", "Ashburn, Virginia"),
-            ("Tokyo", "Tokyo"),
-            ("ap-southeast-2a", "Sydney"),
-            ("us-west-2-lax-1", "Los Angeles"),
-            ("los-angeles", "Los Angeles"),
-            ("los1", "Lagos"),
+            ("us-east-1", Some("Ashburn, Virginia")),
+            ("ap-southeast-3", Some("Jakarta")),
+            ("ap-southeast-2a", Some("Sydney")),
+            ("us-west-2-lax-1", Some("Los Angeles")),
+            ("us-west1", None),
+            ("", None),
         ] {
-            assert_eq!(find_hub_in_name(name).map(|city| city.name), Some(city), "{name}");
-            assert_eq!(find_by_cluster_key(name).map(|city| city.name), Some(city), "{name}");
-        }
-        for unknown in ["dc-01", "europe", "www", "é", "pool", "", "pool-for-tests"] {
-            assert!(find_hub_in_name(unknown).or(find_by_cluster_key(unknown)).is_none(), "{unknown}");
-        }
-        for (key, city) in [("can", "Guangzhou"), ("szx2", "Shenzhen"), ("las-vegas-1", "Las Vegas")] {
-            assert_eq!(find_by_cluster_key(key).map(|city| city.name), Some(city), "{key}");
+            assert_eq!(find_hub_in_name(name).map(|city| city.name), city, "{name}");
         }
     }
 

@@ -6,7 +6,7 @@
 
 use super::cities::{DataCenterCity, city};
 
-/// Major hubs. Their aliases, which include AWS region names, are also matched inside data center names.
+/// Major hubs. Their aliases include AWS region names.
 #[rustfmt::skip]
 pub(super) const HUBS: &[DataCenterCity] = &[
     city("Amsterdam", "NL", 52.37, 4.90, "阿姆斯特丹", "ams amsterdam"),
@@ -82,8 +82,7 @@ pub(super) const HUBS: &[DataCenterCity] = &[
     city("Zurich", "CH", 47.38, 8.54, "苏黎世", "zrh zurich eu-central-2"),
 ];
 
-/// Other cities. These match only a complete name, because many of their codes are ordinary words: `can`,
-/// `for`, `man`, `sub`.
+/// Other cities.
 #[rustfmt::skip]
 pub(super) const OTHER_CITIES: &[DataCenterCity] = &[
     city("Abidjan", "CI", 5.36, -4.01, "阿比让", "abj"),

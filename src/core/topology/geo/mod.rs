@@ -16,6 +16,7 @@ pub mod location;
 mod location_codec;
 pub mod location_table;
 mod mmdb_tree;
+pub mod places;
 pub mod plausibility;
 pub mod prefix_map;
 mod range_builder;

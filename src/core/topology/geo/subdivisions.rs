@@ -30,6 +30,11 @@ pub(super) fn find_point(subdivision: Subdivision) -> Option<GeoPoint> {
     GeoPoint::new(row.lat, row.lon)
 }
 
+/// Iterates over the names of the subdivision (state or province) with the ISO 3166-2 `code`.
+pub(super) fn find_names(code: &str) -> impl Iterator<Item = &'static str> {
+    TABLE.iter().find(|row| row.code == code).into_iter().flat_map(|row| row.names.split(';'))
+}
+
 /// Returns the population-weighted mean point of a country's subdivisions, or `None` if the table does not
 /// cover the country.
 pub(super) fn population_center(country: Country) -> Option<GeoPoint> {
