@@ -1,4 +1,4 @@
-//! Tests `steerdns learn`: real-world log formats, and how the server, `check` and `explain` use the
+//! Tests `steerdns learn`: how it combines logs, and how the server, `check` and `explain` use the
 //! resulting RTT table.
 
 use std::fs;
@@ -15,7 +15,7 @@ use crate::support::server_process::{run_steerdns, wait_until};
 const DAY_SECS: u64 = 86_400;
 
 /// Creates a fixture whose policy uses an RTT table that is still empty.
-fn fixture_with_rtt_table() -> ServerFixture {
+pub(crate) fn fixture_with_rtt_table() -> ServerFixture {
     let fixture = ServerFixture::new();
     let policy = "[policy.everywhere]\nrtt = \"../rtt.csv\"\nrtt_margin = \"5ms\"\n";
     fixture.write_file(
@@ -28,7 +28,7 @@ fn fixture_with_rtt_table() -> ServerFixture {
 
 /// Returns the lines of a log that ends `age_days` ago. Clients in Singapore measure 300 ms to Singapore and
 /// 160 ms to Frankfurt. No line is from the `SINGAPORE` subnet.
-fn rtt_log_lines(age_days: u64) -> Vec<String> {
+pub(crate) fn rtt_log_lines(age_days: u64) -> Vec<String> {
     let end_secs = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs() - age_days * DAY_SECS - 60;
     let routes = [("11.0", "sin", 300), ("11.0", "fra", 160), ("11.16", "fra", 12), ("11.16", "sin", 230)];
     let lines = (10..15).flat_map(|network| {
@@ -41,7 +41,7 @@ fn rtt_log_lines(age_days: u64) -> Vec<String> {
 
 /// Runs `steerdns learn` in the fixture's directory, with `input` on stdin. Returns the exit code, stdout
 /// (the table), and stderr.
-fn run_learn(fixture: &ServerFixture, args: &[&str], input: &[u8]) -> (i32, String, String) {
+pub(crate) fn run_learn(fixture: &ServerFixture, args: &[&str], input: &[u8]) -> (i32, String, String) {
     let mut command = Command::new(env!("CARGO_BIN_EXE_steerdns"));
     command.arg("learn").args(args).arg("--config").arg(fixture.config_path()).current_dir(fixture.path(""));
     let mut child =
@@ -52,7 +52,7 @@ fn run_learn(fixture: &ServerFixture, args: &[&str], input: &[u8]) -> (i32, Stri
     (output.status.code().unwrap(), text(output.stdout), text(output.stderr))
 }
 
-fn gzip(text: &str) -> Vec<u8> {
+pub(crate) fn gzip(text: &str) -> Vec<u8> {
     let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
     encoder.write_all(text.as_bytes()).unwrap();
     encoder.finish().unwrap()
@@ -89,8 +89,9 @@ fn unusable_lines_are_counted_and_unusable_logs_keep_the_previous_table() {
     let unusable = "GET / 200\n11.0.9.1,sin,-\n11.0.9.1,tokyo,9000\n4000000000,11.0.9.1,sin,9000\n11.0.9.1,fra,900\n10.1.1.1,sin,9000\n";
     let (code, _, stderr) = run_learn(&fixture, &["-"], (rtt_log_lines(0).concat() + unusable).as_bytes());
     for expected in [
-        "skipped 2 lines with errors",
-        "found `GET / 200`",
+        "skipped 1 line in an unknown format",
+        "(-:21): `GET / 200`",
+        "skipped 1 line with the unknown cluster `tokyo`",
         "skipped 1 line without an RTT",
         "skipped 1 line with a timestamp in the future",
         "skipped 1 network with an unknown location",
@@ -107,7 +108,7 @@ fn unusable_lines_are_counted_and_unusable_logs_keep_the_previous_table() {
         (b"\x28\xb5\x2f\xfd", "zstd -dc"),
         (b"BZh91AY&SY", "bzip2 -dc"),
         (b"PK\x03\x04", "unzip -p"),
-        (b"{\"status\":200}", "MediaMTX"),
+        (b"{\"status\":200}", "--columns address="),
     ] {
         let (code, _, stderr) = run_learn(&fixture, &["--output", "rtt.csv", "-"], input);
         assert!(code == 1 && stderr.contains(cause), "{cause}: {stderr}");

@@ -5,7 +5,6 @@ pub(crate) mod diff;
 pub(crate) mod explain;
 pub(crate) mod git_revision;
 pub(crate) mod learn;
-pub(crate) mod learn_logs;
 pub(crate) mod live_notes;
 pub(crate) mod live_server;
 pub(crate) mod simulation;

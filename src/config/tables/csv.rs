@@ -110,6 +110,19 @@ impl<'t> CsvLine<'t> {
         separator: u8,
         fields: &mut Vec<CsvField<'t>>,
     ) -> Result<(), Range<usize>> {
+        self.split_fields_until(separator, Some(b'#'), fields)
+    }
+
+    /// Splits the CSV line into `fields`, up to the first unquoted `comment` character, if there is one.
+    ///
+    /// # Errors
+    /// The byte range from an unclosed quote to the end of the line.
+    pub(crate) fn split_fields_until(
+        &self,
+        separator: u8,
+        comment: Option<u8>,
+        fields: &mut Vec<CsvField<'t>>,
+    ) -> Result<(), Range<usize>> {
         fields.clear();
         let bytes = self.text.as_bytes();
         let mut offset = 0;
@@ -121,7 +134,7 @@ impl<'t> CsvLine<'t> {
                 offset = find_closing_quote(bytes, quote + 1)
                     .ok_or(self.start + quote..self.start + bytes.len())?;
             }
-            let end = bytes[offset..].iter().position(|byte| *byte == separator || *byte == b'#');
+            let end = bytes[offset..].iter().position(|byte| *byte == separator || Some(*byte) == comment);
             offset = end.map_or(bytes.len(), |end| offset + end);
             fields.push(self.parse_field(field_start..offset));
             if bytes.get(offset) != Some(&separator) {

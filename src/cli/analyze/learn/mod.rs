@@ -1,19 +1,30 @@
 //! `steerdns learn`: builds an RTT table from access logs.
 #![allow(clippy::disallowed_methods)] // I/O layer: writes the table.
 
+mod logs;
+mod progress;
+mod samples;
+mod skipped;
+mod unit_check;
+
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use super::learn_logs::AccessLogReader;
+use self::logs::{AccessLogReader, LogContents};
 use crate::cli::{ConfigArgs, print_stdout, report_failure};
 use steerdns_config::diagnostic::render;
 use steerdns_config::tables::rtt::{self, ROWS_MAX};
+use steerdns_config::tables::rtt_log::LogParseOptions;
+use steerdns_config::tables::rtt_log::columns::ColumnSelection;
+use steerdns_config::tables::rtt_log::time::parse_utc_offset;
+use steerdns_config::tables::rtt_log::values::RttUnit;
 use steerdns_config::text::duration;
-use steerdns_config::text::wording::{format_count, format_list, format_value};
+use steerdns_config::text::wording::{format_count, format_list};
 use steerdns_core::steering::learn::{LearnStats, LearnedRttTable, learn_rtt_table};
+use steerdns_core::steering::rules::RttRow;
 use steerdns_core::topology::cluster::Inventory;
 use steerdns_io::load::{ConfigLoader, LoadedTopology};
 
@@ -23,13 +34,26 @@ use steerdns_io::load::{ConfigLoader, LoadedTopology};
 /// (RTT) of its client connections. RTTs for networks without samples are estimated from nearby networks.
 #[derive(Debug, clap::Args)]
 pub(crate) struct LearnArgs {
-    /// Access logs (plain or gzipped) with lines of the form `[unix time,]address,cluster,microseconds`, or
-    /// `-` for standard input.
+    /// Access logs (plain or gzipped), or `-` for standard input. Lines have the form
+    /// `[time,]address,cluster,microseconds`, or columns that are named by a header, JSON keys or `key=value`.
     ///
-    /// Use `CLUSTER=FILE`, such as `sin=access.log`, for a log whose lines omit the cluster, or for a list of
-    /// SRT connections from MediaMTX.
+    /// Use `CLUSTER=FILE`, such as `sin=access.log`, to assign all samples in a file to one cluster. This is
+    /// required if the lines omit the cluster, and for a list of SRT connections from MediaMTX.
     #[arg(required = true, value_name = "LOG")]
     logs: Vec<PathBuf>,
+    /// Select the `address`, `rtt`, `time` and `cluster` columns by name or number, as in
+    /// `address=1,rtt=tcp_rtt`.
+    ///
+    /// The first column is 1, and the last is -1. Use `time=none` or `cluster=none` to ignore that column.
+    #[arg(long, value_name = "LIST", value_parser = ColumnSelection::parse)]
+    columns: Option<ColumnSelection>,
+    /// Read RTTs in this unit (`s`, `ms`, `us` or `ns`). Use `CLUSTER=UNIT`, such as `fra=ms`, for one
+    /// cluster's logs; can be repeated [default: the unit in the column name, or `us`]
+    #[arg(long, value_name = "UNIT", value_parser = parse_unit_argument)]
+    unit: Vec<UnitArgument>,
+    /// Assume this UTC offset for timestamps that have none, such as `+08:00` or `UTC`
+    #[arg(long, value_name = "OFFSET", allow_hyphen_values = true, value_parser = parse_offset_argument)]
+    utc_offset: Option<i32>,
     /// Adjust the table for routes that were slower than usual during this period, such as 1h; the period
     /// ends at the newest log line
     #[arg(long, value_name = "DURATION", value_parser = parse_recent_window)]
@@ -42,6 +66,14 @@ pub(crate) struct LearnArgs {
     /// Use the clusters in this working copy of the `[git]` repository instead of the active commit
     #[arg(long, value_name = "DIR")]
     tree: Option<PathBuf>,
+}
+
+/// A value of `--unit`.
+#[derive(Clone, Debug)]
+struct UnitArgument {
+    /// `None` applies to all clusters that have no unit of their own.
+    cluster: Option<String>,
+    unit: RttUnit,
 }
 
 /// An RTT table that has not been written yet, and the messages for the operator.
@@ -61,6 +93,20 @@ const RECOMMENDED_RTT_MARGIN: Duration = Duration::from_millis(5);
 fn parse_recent_window(text: &str) -> Result<Duration, String> {
     let parsed = duration::parse_duration(text).filter(|length| (60..=86_400).contains(&length.as_secs()));
     parsed.ok_or_else(|| "expected a duration from `1m` to `24h`, such as `1h`".into())
+}
+
+/// Parses `steerdns learn --unit`, the unit of the round-trip times in the logs: `UNIT` or `CLUSTER=UNIT`.
+fn parse_unit_argument(text: &str) -> Result<UnitArgument, String> {
+    let (cluster, unit) =
+        text.split_once('=').map_or((None, text), |(key, unit)| (Some(key.to_owned()), unit));
+    let unit = RttUnit::parse(unit)
+        .ok_or("expected `s`, `ms`, `us` or `ns`, or `CLUSTER=UNIT`, such as `fra=ms`")?;
+    Ok(UnitArgument { cluster, unit })
+}
+
+/// Parses `steerdns learn --utc-offset`, the UTC offset of local times in the logs, into seconds.
+fn parse_offset_argument(text: &str) -> Result<i32, String> {
+    parse_utc_offset(text).ok_or_else(|| "expected a UTC offset such as `+08:00`, `-0500` or `UTC`".into())
 }
 
 impl LearnArgs {
@@ -93,21 +139,28 @@ impl LearnArgs {
         let located =
             ConfigLoader { working_copy: self.tree.as_deref(), ..ConfigLoader::new(&self.config.path()) }
                 .load_topology();
-        let LoadedTopology { inventory, locations, policies } = located.map_err(|diagnostics| {
+        let LoadedTopology { mut inventory, locations, policies } = located.map_err(|diagnostics| {
             render::render_diagnostics(&diagnostics, render::DiagnosticFormat::Full)
         })?;
-        let mut reader = AccessLogReader::new(&inventory, self.recent.unwrap_or_default());
-        for log in &self.logs {
-            reader.read_log(log).map_err(|message| {
-                format!("cannot read `{}`: {message}", format_value(&log.to_string_lossy()))
-            })?;
-        }
-        let (samples, until, mut summary) = reader.finish();
+        // A dynamic zone adds copies of clusters after the configured ones. A table cannot name them, and they
+        // inherit the rows of the originals.
+        inventory
+            .clusters
+            .retain(|cluster| cluster.writer.as_ref().is_none_or(|writer| *writer == cluster.key));
+        let options = LogParseOptions {
+            columns: self.columns.clone().unwrap_or_default(),
+            utc_offset_secs: self.utc_offset,
+        };
+        let reader = AccessLogReader::new(&inventory, self.recent.unwrap_or_default(), options, &self.unit)?;
+        let LogContents { samples, measured_until: until, mut summary, mut warnings } =
+            reader.read_logs(&self.logs)?;
         if self.recent.is_some() && samples.newest_timestamp().is_none() {
-            summary += "`--recent` has no effect because no log line starts with a Unix timestamp\n";
+            summary += "`--recent` has no effect because no log line has a usable timestamp\n";
         }
         let LearnedRttTable { rows, stats } = learn_rtt_table(samples, &locations, &inventory, ROWS_MAX);
         summary += &format_learn_summary(&stats, &inventory);
+        warnings.extend(warn_about_unmeasured_clusters(&rows, &inventory));
+        summary.extend(warnings.iter().map(|warning| format!("warning: {warning}\n")));
         if rows.is_empty() {
             return Err(format!("cannot generate a table: no usable RTT samples\n{}", summary.trim_end()));
         }
@@ -123,6 +176,21 @@ impl LearnArgs {
         let keys: Vec<&str> = inventory.clusters.iter().map(|cluster| &*cluster.key).collect();
         Ok(BuiltTable { table: rtt::format_rtt_table(&rows, &keys, Some(until)), summary, success_message })
     }
+}
+
+/// Returns a warning that names the clusters for which all `rows` of a learned RTT table are estimates. CDNs
+/// and other external targets are exempt, because their logs are rarely available.
+fn warn_about_unmeasured_clusters(rows: &[RttRow], inventory: &Inventory) -> Option<String> {
+    let mut is_measured = vec![false; inventory.clusters.len()];
+    for row in rows {
+        is_measured[usize::from(row.cluster.0)] |= row.networks > 0;
+    }
+    let clusters = inventory.clusters.iter().zip(is_measured);
+    let unmeasured = clusters.filter(|(cluster, is_measured)| !is_measured && cluster.target.is_none());
+    let keys: Vec<&str> = unmeasured.map(|(cluster, _)| &*cluster.key).collect();
+    (!rows.is_empty() && !keys.is_empty()).then(|| {
+        format!("no usable samples for {}; using distance-based estimates instead", format_list(&keys, "and"))
+    })
 }
 
 /// Formats how many client networks were used to build the RTT table and how many were skipped, with one line
@@ -154,7 +222,7 @@ fn format_learn_summary(stats: &LearnStats, inventory: &Inventory) -> String {
         let keys: Vec<&str> = proxied.iter().map(|id| &*inventory.cluster(*id).key).collect();
         summary += &format!(
             "skipped the samples from {}: most RTTs are impossibly low, which suggests that clients \
-             connect through a proxy\n",
+             connect through a proxy, or that the column or unit is wrong (see `--columns` and `--unit`)\n",
             format_list(&keys, "and")
         );
     }
