@@ -22,6 +22,8 @@ mod import;
 mod init;
 mod kubernetes;
 mod learn;
+mod learn_formats;
+mod learn_problems;
 mod metrics;
 mod package_upgrade;
 mod packaging;
