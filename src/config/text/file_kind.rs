@@ -282,7 +282,7 @@ fn is_utf16_without_bom(bytes: &[u8]) -> bool {
 fn is_der(bytes: &[u8]) -> bool {
     let (len, content) = match bytes {
         [0x30, 0x82, high, low, content @ ..] => (u16::from_be_bytes([*high, *low]), content),
-        [0x30, 0x81, len, content @ ..] | [0x30, len @ 0..0x80, content @ ..] => (u16::from(*len), content),
+        [0x30, 0x81, len, content @ ..] | [0x30, len @ 0..=0x7f, content @ ..] => (u16::from(*len), content),
         _ => return false,
     };
     content.len() == usize::from(len) && matches!(content, [0x30, 0x81 | 0x82, ..] | [0x02, 0x01, ..])
