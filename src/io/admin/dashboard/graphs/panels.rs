@@ -110,11 +110,14 @@ fn new_layer<T: Copy + Into<f64>>(
     ChartLayer { label: label.into(), color: color.into(), shape, link: None, values }
 }
 
-/// Splits `clusters` into those with the most answers in the period, which get their own area in the graph,
-/// and the rest. The former are sorted by name, so that the areas keep their order between refreshes.
+/// Splits `clusters` into those with the highest peak of answers in the period, which get their own area in the
+/// graph, and the rest. The former are sorted by name, so that the areas keep their order between refreshes.
 fn split_largest_clusters(clusters: &[ClusterSeries]) -> (Vec<&ClusterSeries>, Vec<&ClusterSeries>) {
+    // By its total, a small cluster that has just taken over from a large one would stay among the rest.
+    let peak =
+        |series: &ClusterSeries| series.answers_per_s.iter().flatten().copied().fold(0.0_f32, f32::max);
     let mut ranked: Vec<(f32, &ClusterSeries)> =
-        clusters.iter().map(|series| (series.answers_per_s.iter().flatten().sum::<f32>(), series)).collect();
+        clusters.iter().map(|series| (peak(series), series)).collect();
     ranked.sort_by(|a, b| b.0.total_cmp(&a.0));
     let mut largest: Vec<&ClusterSeries> = ranked.into_iter().map(|(_, series)| series).collect();
     let rest =
@@ -176,5 +179,14 @@ mod tests {
         assert_eq!(names, ["c04", "c05", "c06", "c07", "c08", "c09", "c10", "c11"]);
         assert_eq!(sum_answers(&view, &rest), [Some(6.0), None, Some(0.0)]);
         assert!(split_largest_clusters(&view.clusters[..9]).1.is_empty(), "a single cluster keeps its name");
+
+        // c00 takes over from c11 in the last step.
+        for series in &mut view.clusters {
+            series.answers_per_s = vec![series.answers_per_s[0]; 100];
+        }
+        view.clusters[0].answers_per_s[99] = Some(0.0);
+        view.clusters[11].answers_per_s[99] = Some(11.0);
+        let (largest, _) = split_largest_clusters(&view.clusters);
+        assert_eq!((&*largest[0].cluster, &*largest[7].cluster), ("c00", "c11"));
     }
 }
