@@ -143,9 +143,19 @@ fn rank_affected_clusters(data: &DashboardData) -> Vec<&ClusterStatus> {
 /// Returns the worst recorded state of `cluster` in each step of the period of the graphs.
 fn cluster_states(data: &DashboardData, cluster: &ClusterStatus) -> Vec<StripState> {
     match data.recorded.find_cluster(&cluster.cluster) {
-        Some(series) => series.state.iter().copied().map(StripState::from_cluster_state).collect(),
+        Some(series) => convert_states(&series.state),
         None => vec![StripState::NoData; data.recorded.series.range.point_count()],
     }
+}
+
+/// Converts a cluster's `recorded` state in each step to the states on its timeline. The last step is empty until
+/// its first sample, so it continues the step before; otherwise an ongoing outage would seem to have ended.
+fn convert_states(recorded: &[Option<DisplayState>]) -> Vec<StripState> {
+    let mut states = recorded.to_vec();
+    if let [.., previous, last] = &mut states[..] {
+        *last = (*last).or(*previous);
+    }
+    states.into_iter().map(StripState::from_cluster_state).collect()
 }
 
 /// Converts the `outages` of a node's probe targets (one for each address and health check) into periods in
@@ -240,6 +250,15 @@ mod tests {
         assert_eq!(
             combine_outages(&[10..20, 20..30], 2),
             [(10..20, StripState::Degraded), (20..30, StripState::Degraded)]
+        );
+    }
+
+    #[test]
+    fn outage_continues_in_a_step_that_has_just_started() {
+        let down = Some(DisplayState::Down);
+        assert_eq!(
+            convert_states(&[down, None, down, None]),
+            [StripState::Down, StripState::NoData, StripState::Down, StripState::Down]
         );
     }
 
