@@ -3,7 +3,7 @@
 //! Each control is a link to a page with the predicted effect (`effect`) and a confirmation form (`form`).
 //! `actions.js` shows that page in a dialog.
 
-mod effect;
+pub(crate) mod effect;
 pub(crate) mod form;
 
 use maud::{Markup, html};

@@ -23,6 +23,7 @@ use crate::admin::authorization::{ReadAccess, SameOriginForm, add_login_prompt};
 use crate::admin::backend::SharedBackend;
 use crate::admin::dashboard::CSP;
 use crate::admin::dashboard::actions::ACTION_PATH;
+use crate::admin::dashboard::actions::effect::describe_overloaded_destinations;
 use crate::admin::dashboard::actions::form::{
     ActionForm, ActionResult, render_form_page, render_notice_page, render_result_page,
 };
@@ -224,7 +225,13 @@ impl ActionState {
         form: &ActionForm,
     ) -> Result<OverridePreview, ApiError> {
         let (action, target) = (form.action, form.target.clone());
-        run_with_permit(&self.permits, move || backend.preview_override(action, &target)).await
+        let prediction = run_with_permit(&self.permits, move || {
+            let mut preview = backend.preview_override(action, &target)?;
+            let warnings = describe_overloaded_destinations(&preview.moves, &backend.status().clusters);
+            preview.warnings.extend(warnings);
+            Ok(preview)
+        });
+        prediction.await
     }
 
     /// Stores the result of a drain or clear, discarding the oldest one if necessary. Returns its ID, which is

@@ -3,8 +3,10 @@
 use maud::{Markup, html};
 
 use crate::admin::dashboard::format::{format_count, format_percent, render_message};
+use crate::admin::dashboard::health::ClusterUtilization;
 use crate::admin::override_preview::{OverridePreview, PreviewedMove};
 use steerdns_core::observability::shares::ClusterShareBasis;
+use steerdns_core::observability::status::ClusterStatus;
 
 /// The maximum number of moves in the table. The rest are summed up in one line.
 const MAX_LISTED_MOVES: usize = 8;
@@ -55,6 +57,30 @@ pub(super) fn render_effect(preview: &OverridePreview) -> Markup {
     }
 }
 
+/// Returns a warning for each of the first few `clusters` that would take over clients in `moves` although it
+/// is already above its capacity. Skips moves with a projected load, because the table marks those.
+pub(crate) fn describe_overloaded_destinations(
+    moves: &[PreviewedMove],
+    clusters: &[ClusterStatus],
+) -> Vec<String> {
+    let takes_over = |cluster: &&ClusterStatus| {
+        moves.iter().any(|moved| {
+            moved.to.as_ref() == Some(&cluster.cluster)
+                && moved.from != moved.to
+                && moved.utilization.is_none()
+        })
+    };
+    let warnings = clusters.iter().filter(takes_over).filter_map(|cluster| {
+        let load = ClusterUtilization::from_cluster(cluster).filter(|load| load.is_overloaded())?;
+        Some(format!(
+            "{} will take over clients, but its load is already {}",
+            cluster.cluster,
+            load.to_label()
+        ))
+    });
+    warnings.take(MAX_LISTED_MOVES).collect()
+}
+
 /// Returns one or two sentences that say how much traffic a drain or a clear would move, such as `46% of
 /// queries will move to another cluster.`
 fn summarize_moves(preview: &OverridePreview) -> String {
@@ -95,6 +121,27 @@ fn render_load(utilization: Option<f64>) -> Markup {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn destination_that_is_already_overloaded_gets_a_warning() {
+        let cluster = |(name, assigned): (&str, f64)| -> ClusterStatus {
+            let load = serde_json::json!({ "assigned": assigned, "capacity": 1.0, "known": false });
+            serde_json::from_value(serde_json::json!({ "cluster": name, "state": "up", "load": load }))
+                .unwrap()
+        };
+        let moved = |to: &str| PreviewedMove {
+            from: Some("jkt".into()),
+            to: Some(to.into()),
+            share: 0.1,
+            added_ms: None,
+            utilization: None,
+        };
+        let clusters = [("sgn", 1.78), ("bkk", 0.6), ("eze", 2.2)].map(cluster);
+        assert_eq!(
+            describe_overloaded_destinations(&["sgn", "bkk"].map(moved), &clusters),
+            ["sgn will take over clients, but its load is already ~178% (estimated)"]
+        );
+    }
 
     #[test]
     fn many_moves_are_summed_up_and_an_overload_is_marked() {
