@@ -84,6 +84,12 @@ async function main() {
       await screenshot(phone, `graphs-phone-${range}`);
     }
     await reviewPage(phone, "graphs-phone-week");
+    const [isClipped, offset] = await phone.evaluate(() => {
+      const [name, strip] = document.querySelector(".strip-row").children;
+      name.textContent = "ap-southeast-1";
+      return [name.scrollWidth > name.clientWidth, strip.getBoundingClientRect().left - document.querySelector(".graph-grid").getBoundingClientRect().left];
+    });
+    assert.ok(!isClipped && Math.abs(offset) < 2, `a long name is readable, and its timeline stays aligned with the graph (${offset} px)`);
     await phone.close();
 
     // Without JavaScript, the period can be selected, and tooltips and tables have the values.

@@ -122,6 +122,15 @@ fn backticks_in_messages_are_shown_as_code() {
 }
 
 #[test]
+fn headline_distinguishes_warnings_from_critical_problems() {
+    for (severity, class) in [("warning", "\"verdict ill minor\""), ("critical", "\"verdict ill\"")] {
+        let problem = json!({ "alert": "P", "severity": severity, "viewers": "are sent farther" });
+        let page = render(&json!({ "wrong": [problem] }), "");
+        assert!(page.contains(class), "{page}");
+    }
+}
+
+#[test]
 fn problems_have_pages_and_a_search() {
     let problem =
         |n: u32| json!({ "alert": format!("P{n}"), "severity": "warning", "summary": format!("fault {n};") });
@@ -148,6 +157,7 @@ fn unreachable_nameservers_come_first_and_differences_are_named() {
     assert!(rows[1].contains("ns3") && rows[1].contains("never seen") && !rows[1].contains("different"));
     assert!(rows[2].contains("this nameserver"), "{}", rows[2]);
     assert!(rows[3].contains("0.1.0") && rows[3].contains("behind by 2 changes, different configuration"));
+    assert!(!rows[0].contains("Probe region"), "an empty column is omitted");
 }
 
 #[test]

@@ -24,6 +24,7 @@ fn difference_label(what: &str) -> &str {
 pub(super) fn render_fleet(fleet: &FleetStatus) -> Markup {
     let mut servers: Vec<(usize, &NameserverStatus)> = fleet.servers.iter().enumerate().collect();
     servers.sort_by_key(|(_, server)| server.heard);
+    let has_regions = fleet.servers.iter().any(|server| !server.region.is_empty());
     html! {
         (render_heading("Nameservers", "status"))
         @if let Some(reason) = &fleet.outside { p.refused { "This nameserver has not joined its fleet and is running standalone: " (render_message(reason)) } }
@@ -31,7 +32,7 @@ pub(super) fn render_fleet(fleet: &FleetStatus) -> Markup {
         @if !fleet.differ.is_empty() { p.excess { "Out of sync: " (fleet.differ.iter().map(|what| difference_label(what)).collect::<Vec<_>>().join(", ")) "." } }
         @if let Some(local) = fleet.servers.first() {
             table.rows {
-                thead { tr { th scope="col" { "Nameserver" } th scope="col" { "State" } th.region scope="col" { "Probe region" } th scope="col" { "Version" } th scope="col" { "Synchronization" } } }
+                thead { tr { th scope="col" { "Nameserver" } th scope="col" { "State" } @if has_regions { th.region scope="col" { "Probe region" } } th scope="col" { "Version" } th scope="col" { "Synchronization" } } }
                 @for (index, server) in servers {
                     @let differences = list_differences(server, local, fleet);
                     tbody.is-down[!server.heard] { tr {
@@ -43,7 +44,7 @@ pub(super) fn render_fleet(fleet: &FleetStatus) -> Markup {
                                 (_, Some(seconds)) => { (render_state("down", "unreachable")) " for " (format_duration(seconds)) }
                             }
                         }
-                        td.region { (server.region) }
+                        @if has_regions { td.region { (server.region) } }
                         td { (server.version) @if let Some(commit) = &server.commit { " " span.quiet { "commit " code { (short_commit_id(commit)) } } } }
                         td {
                             @if index == 0 { span.quiet { "this nameserver" } }

@@ -48,7 +48,7 @@ fn render_description(entry: &OverrideStatus) -> Markup {
     html! {
         p { b { (entry.verdict) } ": " (render_message(&entry.why)) }
         p.small {
-            "Set by " (entry.who) " " (format_duration(entry.age_s)) " ago"
+            "Set " (format_duration(entry.age_s)) " ago by " (entry.who)
             @if let Some(start_time) = entry.begins.as_ref().filter(|_| entry.begins_in_s.is_some()) { " · starts " (humanize_rfc3339(start_time)) }
             @if let Some(remaining_secs) = entry.ends_in_s { " · expires in " (format_duration(remaining_secs)) } @else { " · never expires" }
         }

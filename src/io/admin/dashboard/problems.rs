@@ -43,12 +43,15 @@ pub(super) fn favicon_url(summary: &ProblemSummary) -> &'static str {
 pub(super) fn render_problems(data: &DashboardData) -> Markup {
     let (status, summary) = (&data.status, &data.status.account);
     let has_problems = summary.problem_count() > 0;
+    let is_minor = has_problems
+        && summary.are_viewers_served()
+        && summary.problems.iter().all(|problem| problem.severity != AlertSeverity::Critical);
     let (title, viewers) = match &*summary.headline {
         "" => (&summary.viewers, ""),
         _ => (&summary.headline, &*summary.viewers),
     };
     html! {
-        div.verdict.well[!has_problems && !status.warming].ill[has_problems] {
+        div.verdict.well[!has_problems && !status.warming].ill[has_problems].minor[is_minor] {
             (render_heading(title, "/status"))
             @if !viewers.is_empty() { p { (render_message(viewers)) "." } }
             @if let Some(line) = status.describe_unreadiness() { p.refused { (render_message(&line)) "." } }
