@@ -141,11 +141,7 @@ impl SkippedLines {
             let suggestion = closest_match(name, cluster_keys.iter().copied());
             let suggestion = suggestion.map(|key| format!(" (did you mean `{key}`?)")).unwrap_or_default();
             let reason = format!("with the unknown cluster `{}`{suggestion}", format_value(name));
-            let hint = (index == 0).then(|| {
-                "to ignore the name, pass the log as `CLUSTER=FILE` with `--columns cluster=none`; for another \
-                 layout, select the columns, as in `--columns address=1,rtt=2`"
-                    .to_owned()
-            });
+            let hint = (index == 0).then(|| suggest_fix_for_unknown_cluster(name).to_owned());
             sections.push((counts.total(), counts.format("line", (reason, hint), paths)));
         }
         for (reason, counts) in &self.by_reason {
@@ -155,6 +151,17 @@ impl SkippedLines {
         sections.sort_by_key(|(total, _)| Reverse(*total));
         sections.into_iter().map(|(_, text)| text).collect()
     }
+}
+
+/// Returns a hint on how to read log lines that have the unknown cluster `name`.
+fn suggest_fix_for_unknown_cluster(name: &str) -> &'static str {
+    // A number may be the RTT, in which case ignoring it would select the wrong column.
+    if name.parse::<f64>().is_ok() {
+        return "the lines have a number in place of the cluster; select the columns, as in `--columns \
+                address=1,rtt=2`";
+    }
+    "to ignore the name, pass the log as `CLUSTER=FILE` with `--columns cluster=none`; for another layout, \
+     select the columns, as in `--columns address=1,rtt=2`"
 }
 
 /// Returns the words that follow "skipped 3 lines" for log lines with a parse `error`, and a hint that names

@@ -34,8 +34,8 @@ const TIME_NAMES: NameGroups = &[
     "date",
 ];
 /// Parts of the names of numeric columns that do not hold an RTT.
-const NON_RTT_NAME_PARTS: &str =
-    "bytes size length status code port duration requesttime responsetime timetaken ttfb";
+const NON_RTT_NAME_PARTS: &str = "bytes size length status code port duration requesttime responsetime \
+                                  timetaken ttfb count requests samples hits asn";
 /// JSON objects whose keys describe the client's connection, unlike those of `upstream`, for example.
 const JSON_CONTAINERS: [&str; 5] = ["request.", "httpRequest.", "jsonPayload.", "connection.", "fields."];
 
@@ -243,7 +243,8 @@ impl ColumnIndexes {
             .ok_or(LogLineError::MissingColumn(LogField::Address))?;
         let last = names.len() - 1;
         let has_standard_shape = source == NameSource::Header && (1..=2).contains(&(last - address));
-        let rtt = find_field(LogField::Rtt, &unitless, RTT_NAMES)?
+        let named_rtt = find_field(LogField::Rtt, &unitless, RTT_NAMES)?;
+        let rtt = named_rtt
             .or((has_standard_shape && !is_non_rtt_name(&names[last])).then_some(last))
             .ok_or(LogLineError::MissingColumn(LogField::Rtt))?;
         let is_standard = has_standard_shape && rtt == last;
@@ -258,7 +259,8 @@ impl ColumnIndexes {
             rtt,
             unit: split_unit(&names[rtt]).1,
             cluster: named_cluster.or(tentative_cluster),
-            is_cluster_tentative: named_cluster.is_none(),
+            // If the RTT was found only by its place, a valid cluster must confirm the layout.
+            is_cluster_tentative: named_cluster.is_none() && named_rtt.is_some(),
             time: find_field(LogField::Time, &plain, TIME_NAMES)?.or(standard_time),
             date: plain.iter().position(|name| name == "date"),
         })

@@ -45,6 +45,10 @@ pub(super) fn parse_line<'t>(
         Some(rest) => {
             let field = if has_spaces { rest } else { split_last_field(rest, separator).1 };
             match parse_log_time(field, options.utc_offset_secs) {
+                // One of the two addresses is from a forwarding header, or is the server's.
+                LogTime::Invalid if !has_spaces && parse_client_address(last_word(field)).is_some() => {
+                    return Err(LogLineError::AmbiguousColumn(LogField::Address));
+                }
                 // The other fields may not be what they seem either.
                 LogTime::Invalid | LogTime::Absent => return Err(invalid(LogField::Time)),
                 time => time,
