@@ -64,6 +64,8 @@ pub(super) struct ImportedService {
     pub(super) owner: Name,
     /// Where the source defines the service.
     pub(super) span: SourceSpan,
+    /// Where the source defines the service's other parts, such as pools or further records of the same name.
+    pub(super) part_spans: Vec<SourceSpan>,
     /// The preferred key for the service's policy.
     pub(super) policy_name: String,
     pub(super) ttl_secs: u32,
@@ -281,7 +283,7 @@ pub(super) fn add_node(nodes: &mut Vec<ImportedNode>, node: ImportedNode) {
 
 /// Adds an imported `service` (a name whose answer depends on the client) to `services`, or merges it into
 /// the one with the same name for the other address family (A or AAAA). Warns and drops it if the merge needs
-/// too many client routing rules.
+/// too many client routing rules. Also warns if the merge loses one of its health checks.
 pub(super) fn add_service(
     services: &mut Vec<ImportedService>,
     service: ImportedService,
@@ -291,6 +293,7 @@ pub(super) fn add_service(
         return services.push(service);
     };
     let span = service.span.clone();
+    let probes: Vec<ImportedProbe> = service.sites.iter().flat_map(|site| &site.probes).cloned().collect();
     if !other.merge_other_family(service) {
         let message = format!(
             "cannot merge the A and AAAA records for `{}`: the result would have too many routing rules",
@@ -305,6 +308,16 @@ pub(super) fn add_service(
                 .omitting(1)
                 .affecting(&other.owner),
         );
+        return;
+    }
+    let is_kept = |probe: &ImportedProbe| {
+        other.sites.iter().flat_map(|site| &site.probes).any(|kept| kept.check == probe.check)
+    };
+    if !probes.iter().all(is_kept) {
+        let message = format!("the A and AAAA records for `{}` have different health checks", other.owner);
+        let hint = "all addresses of a cluster share one health check, so only the check of one record type is \
+             used; review the health checks in zones/clusters.toml";
+        diagnostics.push(Diagnostic::warning(span, message).with_hint(hint).affecting(&other.owner));
     }
 }
 
@@ -316,6 +329,7 @@ impl ImportedService {
         ImportedService {
             owner,
             span: span.clone(),
+            part_spans: Vec::new(),
             policy_name: policy,
             ttl_secs,
             ecs: true,
@@ -328,6 +342,8 @@ impl ImportedService {
     /// Returns `false` and drops `other` if the result would have too many client routing rules.
     fn merge_other_family(&mut self, other: ImportedService) -> bool {
         self.ttl_secs = self.ttl_secs.min(other.ttl_secs);
+        self.part_spans.push(other.span.clone());
+        self.part_spans.extend_from_slice(&other.part_spans);
         let has_same_clients = self.rules.len() == other.rules.len()
             && self.rules.iter().zip(&other.rules).all(|(ours, other)| ours.clients == other.clients);
         if !has_same_clients {

@@ -38,9 +38,10 @@ pub(super) struct ServiceSource {
 }
 
 impl ServiceSource {
-    /// Collects the source locations of `service`, its health checks and its hostname targets.
+    /// Collects the source locations of `service`, its parts, its health checks and its hostname targets.
     pub(super) fn new(service: &ImportedService) -> ServiceSource {
         let mut spans = vec![service.span.clone()];
+        spans.extend_from_slice(&service.part_spans);
         for site in &service.sites {
             spans.extend(site.probes.iter().map(|probe| probe.span.clone()));
             for target in site.nodes.iter().filter_map(|node| node.target.as_ref()) {

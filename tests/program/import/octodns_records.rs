@@ -47,6 +47,62 @@ fn record_values_end_every_fallback_chain() {
 }
 
 #[test]
+fn values_that_repeat_part_of_a_pool_do_not_duplicate_an_address() {
+    for (values, expected) in [("192.0.2.2", "192.0.2.2"), ("192.0.2.2, 192.0.2.9", "192.0.2.9")] {
+        let zone =
+            dynamic_zone("", values).replace("{value: 192.0.2.2}", "{value: 192.0.2.2}, {value: 192.0.2.3}");
+        let imported = import_in_memory(ImportFormat::Octodns, &[("example.com.yaml", &zone)]);
+        let clusters = generated_file(&imported, "clusters.toml");
+        assert_eq!(clusters.matches("\"192.0.2.2\"").count(), 1, "{clusters}");
+        let (mut sim, diagnostics) = serve_imported(imported);
+        assert_contains_all(&diagnostics, &["include only part of pool `na`"]);
+        fail_addresses(&mut sim, &[1, 3]);
+        assert_eq!(resolve_name(&sim, "play.example.com", "A", CLIENT_DE), expected);
+    }
+}
+
+#[test]
+fn address_families_with_different_health_checks_are_reported() {
+    for (port, is_reported) in [(443, false), (8443, true)] {
+        let record = |record_type: &str, address: &str, port: u16| {
+            json!({ "type": record_type, "value": address, "octodns": { "healthcheck": { "port": port } },
+                "dynamic": { "pools": { "a": { "values": [{ "value": address }] } }, "rules": [{ "pool": "a" }] } })
+        };
+        let zone = json!({ "play": [record("A", "192.0.2.1", 443), record("AAAA", "2001:db8::1", port)] });
+        let (_, diagnostics) = serve_zone(&zone.to_string());
+        assert_eq!(diagnostics.contains("have different health checks"), is_reported, "{diagnostics}");
+    }
+}
+
+#[test]
+fn names_without_a_trailing_dot_are_fully_qualified() {
+    let zone = "'': [{type: NS, value: ns.example.net}, {type: MX, value: {preference: 1, exchange: mx.example.net}}]
+a: {type: CNAME, value: cdn.example.net}
+b: {type: PTR, value: host.example.net}
+_c._tcp: {type: SRV, value: {priority: 1, weight: 1, port: 1, target: srv.example.net}}
+d: {type: HTTPS, value: {svcpriority: 0, targetname: svc.example.net}}
+e: {type: ALIAS, value: g.example.com}
+f: {type: CNAME, value: g}
+g: {type: A, value: 192.0.2.7}
+";
+    let imported = import_in_memory(ImportFormat::Octodns, &[("example.com.yaml", zone)]);
+    let records = generated_file(&imported, "example.com.zone");
+    for label in ["ns", "mx", "cdn", "host", "srv", "svc"] {
+        assert_contains_all(&records, &[&format!(" {label}.example.net.\n")]);
+    }
+    assert_answers(
+        &serve_imported(imported).0,
+        &[("e.example.com", "A", CLIENT_DE, "192.0.2.7"), ("f.example.com", "A", CLIENT_DE, "192.0.2.7")],
+    );
+}
+
+#[test]
+fn cloudflare_settings_without_an_effect_get_no_warning() {
+    let www = "www: {type: A, value: 192.0.2.1, octodns: {cloudflare: {proxied: false, comment: web}}}\n";
+    assert_eq!(serve_zone(&format!("{APEX}{www}")).1, "");
+}
+
+#[test]
 fn default_values_do_not_disable_pool_weights() {
     let zone = dynamic_zone("", "192.0.2.8, 192.0.2.9")
         .replace("{value: 192.0.2.1}", "{value: 192.0.2.1, weight: 9}, {value: 192.0.2.3}");
@@ -161,7 +217,11 @@ fn skipped_records_are_reported() {
         (format!("{www}---\nlater: {{type: A, value: 192.0.2.2}}\n"), "`later` is not imported"),
         (
             "www: {type: A, value: 192.0.2.1, octodns: {cloudflare: {proxied: true}}}\n".into(),
-            "`cloudflare` in `octodns` is not imported",
+            "`proxied` in `cloudflare` is not imported",
+        ),
+        (
+            "www: {type: Route53Provider/ALIAS, value: {name: web, type: A}}\n".into(),
+            "has a provider-specific type",
         ),
     ] {
         assert_contains_all(&serve_zone(&zone).1, &[expected]);

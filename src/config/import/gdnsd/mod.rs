@@ -157,6 +157,7 @@ fn build_service(
     Some(ImportedService {
         owner: entry.owner.clone(),
         span: entry.span.clone(),
+        part_spans: Vec::new(),
         policy_name: name,
         ttl_secs: effective_ttl_secs(entry, state_change_secs),
         ecs,

@@ -82,7 +82,7 @@ fn convert_dynamic(
     let mut used: BTreeSet<usize> = service.rules.iter().flat_map(ImportedRule::site_indexes).collect();
     let default = parse_default_site(record, probe, diagnostics);
     if service.rules.iter().any(|rule| rule.clients == ClientMatch::default()) {
-        used.extend(add_last_resort(&mut service, default));
+        used.extend(add_last_resort(&mut service, default, diagnostics));
     } else {
         let default = force_up_unprobed_nodes(default, &service.sites);
         add_default_site(&mut service, default);
@@ -182,8 +182,13 @@ fn follow_fallbacks(
 /// which clients get when their pool and its fallbacks are down. Returns the indexes of the sites it used.
 ///
 /// `values` often repeats the addresses of pools. Such pools are used instead of the repeated addresses,
-/// because `steerdns check` warns about an address that is in two clusters.
-fn add_last_resort(service: &mut ImportedService, default: ImportedSite) -> Vec<usize> {
+/// because `steerdns check` warns about an address that is in two clusters. A pool that is only partly repeated
+/// comes last, with a warning.
+fn add_last_resort(
+    service: &mut ImportedService,
+    default: ImportedSite,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Vec<usize> {
     let is_repeated = |index: &usize| {
         let nodes = &service.sites[*index].nodes;
         let mut served =
@@ -193,12 +198,37 @@ fn add_last_resort(service: &mut ImportedService, default: ImportedSite) -> Vec<
     let mut fallbacks: Vec<usize> = (0..service.sites.len()).filter(is_repeated).collect();
     let mut default = force_up_unprobed_nodes(default, &service.sites);
     default.nodes.retain(|node| !fallbacks.iter().any(|index| has_endpoint(&service.sites[*index], node)));
+    let used: BTreeSet<usize> = service.rules.iter().flat_map(ImportedRule::site_indexes).collect();
+    let mut partly_repeated = Vec::new();
+    for index in used {
+        let pool = &service.sites[index];
+        // Several clusters may point to the same host name, and a node that is forced down serves nobody.
+        let is_shared = |node: &ImportedNode| {
+            node.target.is_none()
+                && !matches!(node.override_state, Some(("down", _)))
+                && has_endpoint(&default, node)
+        };
+        if !pool.nodes.iter().any(is_shared) {
+            continue;
+        }
+        default.nodes.retain(|node| !has_endpoint(pool, node));
+        partly_repeated.push(index);
+        let message = format!(
+            "the `values` of `{}` include only part of pool `{}`",
+            service.owner,
+            format_value(&pool.name)
+        );
+        let hint = "the whole pool is imported as the last fallback; to fall back to only some of its nodes, \
+             move them to a separate cluster";
+        diagnostics.push(Diagnostic::warning(service.span.clone(), message).with_hint(hint));
+    }
     if !default.nodes.is_empty() {
         // All clusters of a service return the same number of addresses, and a pool's weights need that to be 1.
         default.max_answers = usize::from(service.sites.iter().any(|site| site.nodes.len() > 1));
         fallbacks.push(service.sites.len());
         service.sites.push(default);
     }
+    fallbacks.extend(partly_repeated);
     for rule in &mut service.rules {
         fallbacks.iter().for_each(|site| rule.add_fallback(*site));
     }

@@ -10,7 +10,7 @@ use crate::text::wording::format_value;
 pub(super) fn format_rdata(record_type: &str, value: &SourceValue) -> Result<String, String> {
     if let Some(text) = value.as_str() {
         let is_name = matches!(record_type, "CNAME" | "DNAME" | "NS" | "PTR");
-        return Ok(if is_name { encode_name(text) } else { text.to_owned() });
+        return Ok(if is_name { qualify_name(text) } else { text.to_owned() });
     }
     let keys = field_keys(record_type, value)
         .filter(|_| matches!(value.content, SourceContent::Table(_)))
@@ -29,6 +29,7 @@ pub(super) fn format_rdata(record_type: &str, value: &SourceValue) -> Result<Str
             ("LOC", "altitude" | "size" | "precision_horz" | "precision_vert", Some(text)) => {
                 format!("{text}m")
             }
+            (_, "exchange|value" | "replacement" | "target" | "targetname", Some(text)) => qualify_name(text),
             (_, _, Some(text)) => encode_name(text),
         });
     }
@@ -46,6 +47,13 @@ pub(super) fn format_rdata(record_type: &str, value: &SourceValue) -> Result<Str
         }
     }
     Ok(fields.join(" "))
+}
+
+/// Returns the ASCII form of a domain `name` in an octoDNS value, with a trailing dot if it has several labels.
+/// A `lenient` zone may omit that dot, and DNS providers still treat the name as fully qualified.
+pub(super) fn qualify_name(name: &str) -> String {
+    let name = encode_name(name);
+    if name.contains('.') && !name.ends_with('.') { format!("{name}.") } else { name }
 }
 
 /// Formats the `text` of an octoDNS TXT or SPF value as quoted strings of at most 255 bytes. Like octoDNS,

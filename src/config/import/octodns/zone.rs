@@ -15,8 +15,13 @@ use crate::text::wording::format_value;
 use steerdns_core::dns::wire::name::Name;
 
 /// The parts of an octoDNS zone file that do not affect DNS responses.
-const ZONE_LEDGER_RULES: LedgerRules =
-    LedgerRules { irrelevant: &[("/*/octodns/lenient", "validation settings")], unset_values: &[] };
+const ZONE_LEDGER_RULES: LedgerRules = LedgerRules {
+    irrelevant: &[
+        ("/*/octodns/lenient", "validation settings"),
+        ("/*/octodns/cloudflare/comment /*/octodns/cloudflare/tags", "comments and tags"),
+    ],
+    unset_values: &[],
+};
 /// The maximum number of warnings about a zone's records that are skipped for the same reason.
 const MAX_SKIPPED_WARNINGS: usize = 10;
 
@@ -140,7 +145,7 @@ fn build_zone(
             add_service(&mut services, service, diagnostics);
         } else if let ("ALIAS", [value]) = (record_type, record.values())
             && let Some(target) =
-                value.as_str().and_then(|text| Name::parse(&encode_name(text), Some(&origin)).ok())
+                value.as_str().and_then(|text| Name::parse(&rdata::qualify_name(text), Some(&origin)).ok())
         {
             services.push(alias_service(owner, target, record.ttl_secs, &value.span));
         } else {
@@ -174,6 +179,15 @@ fn add_static_values(
     diagnostics: &mut Vec<Diagnostic>,
 ) {
     let record_type = record.record_type();
+    // Such as `Route53Provider/ALIAS`.
+    if record_type.contains('/') {
+        let message = format!(
+            "the {} record for `{owner}` has a provider-specific type that is not part of standard DNS",
+            format_value(record_type)
+        );
+        let hint = "the record is not imported; replace it with a service or a standard record";
+        return diagnostics.push(record.value.reject(message, hint));
+    }
     if record.values().is_empty() {
         let message = format!("the {} record for `{owner}` has no `value`", format_value(record_type));
         diagnostics.push(record.value.reject(message, "the record is not imported"));
@@ -271,7 +285,7 @@ fn parse_records<'v>(file: &'v OctoDnsZoneFile, diagnostics: &mut Vec<Diagnostic
                     .push(value.reject(message, "the record is not imported; octoDNS also rejects it"));
                 continue;
             }
-            value.get("octodns").into_iter().for_each(SourceValue::recognize_table);
+            value.get("octodns").into_iter().for_each(recognize_provider_settings);
             records.push(OctoDnsRecord {
                 name: &entry.key,
                 span: &entry.key_span,
@@ -282,6 +296,18 @@ fn parse_records<'v>(file: &'v OctoDnsZoneFile, diagnostics: &mut Vec<Diagnostic
         }
     }
     records
+}
+
+/// Prepares the `octodns` table of a record for the report of unread settings: each is reported by its own key,
+/// except for Cloudflare features that are turned off.
+fn recognize_provider_settings(octodns: &SourceValue) {
+    octodns.recognize_table();
+    let Some(cloudflare) = octodns.get("cloudflare") else { return };
+    cloudflare.recognize_table();
+    let flags = ["proxied", "auto-ttl"].into_iter().filter_map(|key| cloudflare.get(key));
+    flags
+        .filter(|flag| flag.peek_text().is_some_and(|text| text.eq_ignore_ascii_case("false")))
+        .for_each(SourceValue::consume);
 }
 
 /// Returns whether the key of `entry` is unquoted text that YAML 1.1 turns into a value with another spelling:

@@ -33,6 +33,7 @@ pub(super) fn build_service(
     let service = |sites, rules| ImportedService {
         owner: owner.clone(),
         span: entry.span.clone(),
+        part_spans: Vec::new(),
         policy_name: owner.to_string().split('.').next().unwrap_or_default().into(),
         ttl_secs: entry
             .ttl

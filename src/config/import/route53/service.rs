@@ -48,6 +48,7 @@ impl Route53Converter<'_> {
             let service = ImportedService {
                 owner: owner.clone(),
                 span: first.span.clone(),
+                part_spans: records.iter().map(|record| record.span.clone()).collect(),
                 policy_name: owner.to_string().split('.').next().unwrap_or_default().into(),
                 ttl_secs: self.min_ttl_secs.get().unwrap_or(ALIAS_TTL_SECS),
                 ecs: true,

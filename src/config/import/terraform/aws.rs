@@ -4,10 +4,12 @@ use std::collections::{BTreeMap, HashSet};
 
 use serde_json::{Value as Json, json};
 
+use super::accounting::UNSET_VALUES;
 use super::azure::TrafficManagers;
 use super::state::{TerraformState, consume_attrs, is_set, nested_blocks, string_attr, string_list_attr};
 use super::zones::TerraformZones;
 use crate::diagnostic::Diagnostic;
+use crate::import::ledger::{ImportLedger, LedgerRules};
 use crate::import::route53::{self, Route53References};
 use crate::import::summary::attribute_to_name;
 use crate::import::value::SourceValue;
@@ -23,11 +25,17 @@ pub(super) const HELPER_TYPES: [&str; 2] = [HEALTH_CHECK_TYPE, CIDR_LOCATION_TYP
 const UNSUPPORTED_CHECK_ATTRIBUTES: &str = "child_healthchecks child_health_threshold cloudwatch_alarm_name \
     cloudwatch_alarm_region insufficient_data_health_status routing_control_arn";
 
-/// Adds all Route 53 records in the Terraform `state` to their `zones`.
+/// What may stay unread in a record that was converted to the AWS CLI's format.
+const CONVERTED_RECORD_RULES: LedgerRules =
+    LedgerRules { irrelevant: route53::LEDGER_RULES.irrelevant, unset_values: UNSET_VALUES };
+
+/// Adds all Route 53 records in the Terraform `state` to their `zones`. Converting a record to the AWS CLI's
+/// format consumes its attributes, so the result is registered with the `ledger`, which reports unread values.
 pub(super) fn import_records(
     state: &TerraformState,
     zones: &mut TerraformZones,
     traffic_managers: &mut TrafficManagers<'_>,
+    ledger: &ImportLedger,
     diagnostics: &mut Vec<Diagnostic>,
 ) {
     let mut records: BTreeMap<Name, Vec<SourceValue>> = BTreeMap::new();
@@ -49,6 +57,7 @@ pub(super) fn import_records(
             value.consume();
         } else {
             let record = SourceValue::from_json(&record_to_cli_json(value, &owner), &value.span);
+            ledger.track(&record, &CONVERTED_RECORD_RULES);
             records.entry(zone.origin.clone()).or_default().push(record);
         }
     }

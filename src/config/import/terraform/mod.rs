@@ -70,7 +70,7 @@ pub(super) fn import_files(
         RECORD_TYPES.iter().flat_map(|types| state.managed_resources(types)).collect();
     let mut zones = TerraformZones::new(&state, &records, options, diagnostics);
     let mut traffic_managers = azure::TrafficManagers::new(&state);
-    aws::import_records(&state, &mut zones, &mut traffic_managers, diagnostics);
+    aws::import_records(&state, &mut zones, &mut traffic_managers, &loader.ledger, diagnostics);
     for (types, import) in IMPORTERS {
         for resource in state.managed_resources(types) {
             let Some((owner, zone)) = zones.resolve_record(resource, diagnostics) else { continue };

@@ -174,3 +174,75 @@ fn warnings_do_not_grow_with_the_number_of_resources() {
     // The fourth warning is about the NS records.
     assert_eq!((imported.diagnostics.len(), imported.summary.omitted), (4, 150), "{diagnostics}");
 }
+
+#[test]
+fn record_that_the_route53_converter_skips_is_reported() {
+    let record = |address: &str, policy: Value| {
+        let values = json!({ "zone_id": "Z1", "name": "play", "type": "A", "ttl": 300, "records": [address],
+            "set_identifier": address });
+        ("aws_route53_record", merge_objects(values, policy))
+    };
+    let imported = import_resources(&[
+        ("aws_route53_zone", json!({ "id": "Z1", "name": "example.com" })),
+        record("192.0.2.1", json!({ "geolocation_routing_policy": [{ "country": "*" }] })),
+        record("192.0.2.2", json!({ "weighted_routing_policy": [{ "weight": 5 }] })),
+    ])
+    .unwrap();
+    assert_contains_all(&diagnostic_lines(&imported), &["`ResourceRecords` is not imported"]);
+}
+
+#[test]
+fn unknown_attribute_of_any_part_of_a_service_makes_it_approximate() {
+    let aws_record = |address: &str| {
+        let values = json!({ "zone_id": "Z1", "name": "play", "type": "A", "ttl": 300, "records": [address],
+            "set_identifier": address, "health_check_id": address, "weighted_routing_policy": [{ "weight": 1 }] });
+        ("aws_route53_record", values)
+    };
+    let aws_check = |address: &str| {
+        (
+            "aws_route53_health_check",
+            json!({ "id": address, "type": "TCP", "port": 80, "ip_address": address }),
+        )
+    };
+    let aws = vec![
+        ("aws_route53_zone", json!({ "id": "Z1", "name": "example.com" })),
+        aws_check("192.0.2.1"),
+        aws_check("192.0.2.2"),
+        aws_record("192.0.2.1"),
+        aws_record("192.0.2.2"),
+    ];
+    let azure = vec![
+        (
+            "azurerm_dns_cname_record",
+            json!({ "zone_name": "example.com", "name": "play", "ttl": 300, "record": "play.trafficmanager.net" }),
+        ),
+        (
+            "azurerm_traffic_manager_profile",
+            json!({ "id": "/p", "traffic_routing_method": "Priority", "dns_config": [{ "relative_name": "play", "ttl": 300 }],
+                "monitor_config": [{ "protocol": "TCP", "port": 80 }] }),
+        ),
+        (
+            "azurerm_traffic_manager_external_endpoint",
+            json!({ "profile_id": "/p", "name": "eu", "target": "192.0.2.1" }),
+        ),
+    ];
+    let cloudflare = vec![
+        ("cloudflare_zone", json!({ "id": "z", "zone": "example.com" })),
+        (
+            "cloudflare_load_balancer",
+            json!({ "zone_id": "z", "name": "play.example.com", "ttl": 300, "default_pools": ["eu"] }),
+        ),
+        ("cloudflare_load_balancer_monitor", json!({ "id": "m", "type": "tcp", "port": 80 })),
+        (
+            "cloudflare_load_balancer_pool",
+            json!({ "id": "eu", "name": "eu", "monitor": "m", "origins": [{ "name": "a", "address": "192.0.2.1" }] }),
+        ),
+    ];
+    for mut resources in [aws, azure, cloudflare] {
+        let imported = import_resources(&resources).unwrap();
+        assert_eq!(imported.summary.exact_services, 1, "{}", diagnostic_lines(&imported));
+        resources.last_mut().unwrap().1["odd"] = json!(true);
+        let summary = import_resources(&resources).unwrap().summary;
+        assert_eq!((summary.exact_services, summary.approximated_names.len()), (0, 1), "{resources:?}");
+    }
+}

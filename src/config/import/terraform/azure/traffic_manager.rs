@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, HashMap};
 
 use super::geo_routing::{convert_geographic_routing, convert_performance_routing, convert_subnet_routing};
 use super::{ENDPOINT_TYPES, PROFILE_TYPES};
-use crate::diagnostic::Diagnostic;
+use crate::diagnostic::{Diagnostic, SourceSpan};
 use crate::import::http_checks;
 use crate::import::merge::SiteRouting;
 use crate::import::model::{ImportedProbe, ImportedService, ImportedSite, add_node};
@@ -41,6 +41,8 @@ pub(in crate::import::terraform) struct TrafficManagers<'s> {
     /// The resource indexes of the profiles that a service uses.
     used: BTreeSet<usize>,
     profiles_followed: usize,
+    /// The locations of the profiles and endpoints read for the current service.
+    part_spans: Vec<SourceSpan>,
 }
 
 /// Returns an Azure Traffic Manager profile's DNS name under `trafficmanager.net`, in lowercase and without
@@ -68,7 +70,14 @@ impl<'s> TrafficManagers<'s> {
             let profile = profile.or_else(|| state.managed_resources(&PROFILE_TYPES).find(is_named));
             endpoints.entry(profile.map(|profile| profile.index)).or_default().push(endpoint);
         }
-        TrafficManagers { state, by_name, endpoints, used: BTreeSet::new(), profiles_followed: 0 }
+        TrafficManagers {
+            state,
+            by_name,
+            endpoints,
+            used: BTreeSet::new(),
+            profiles_followed: 0,
+            part_spans: Vec::new(),
+        }
     }
 
     /// Returns the Azure Traffic Manager profile whose DNS name or resource ID is `target`.
@@ -99,6 +108,7 @@ impl<'s> TrafficManagers<'s> {
             .and_then(|dns_config| dns_config.get_number("ttl"));
         zone.add_service(
             ImportedService {
+                part_spans: std::mem::take(&mut self.part_spans),
                 sites,
                 rules,
                 ..ImportedService::new(owner.clone(), ttl_secs.unwrap_or(60), &record.span)
@@ -186,6 +196,8 @@ impl<'s> TrafficManagers<'s> {
         self.used.insert(profile.index);
         self.profiles_followed += 1;
         let mut endpoints = self.endpoints.get(&Some(profile.index)).cloned().unwrap_or_default();
+        self.part_spans.push(value.span.clone());
+        self.part_spans.extend(endpoints.iter().map(|endpoint| endpoint.value.span.clone()));
         // Only the outermost profile's TTL applies, and only the MultiValue method uses `max_return`.
         nested_blocks(value, "dns_config").iter().for_each(|dns_config| consume_attrs(dns_config, "ttl"));
         consume_attrs(value, "max_return");

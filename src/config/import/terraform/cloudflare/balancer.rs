@@ -173,7 +173,10 @@ pub(super) fn build_service(
     let ecs = nested_blocks(balancer, "location_strategy")
         .iter()
         .all(|strategy| string_attr(strategy, "prefer_ecs") != Some("never"));
+    let used_pools = pools.ids.iter().filter(|id| !id.is_empty()).filter_map(|id| state.find_by_id(id));
+    let part_spans = used_pools.map(|pool| pool.value.span.clone()).collect();
     Some(ImportedService {
+        part_spans,
         sites: pools.sites,
         rules,
         ecs,
