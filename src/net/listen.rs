@@ -146,8 +146,9 @@ pub(crate) fn configure_inherited(socket: &Socket, address: SocketAddr, kind: Ty
     configure_socket(socket, address, kind)
 }
 
-/// Sets the options that a listening socket of type `kind` on `address` needs, and that also work after
-/// binding.
+/// Sets the options of a listening socket on `address` that also work after binding. Depending on `kind`,
+/// these are the send buffer size, read timeout and Linux-specific options for UDP, or `SO_REUSEADDR` and
+/// nonblocking mode for TCP.
 fn configure_socket(socket: &Socket, address: SocketAddr, kind: Type) -> io::Result<()> {
     if kind == Type::DGRAM {
         // The system may silently limit the size (net.core.wmem_max).

@@ -122,14 +122,15 @@ impl SocketPool {
         udp.filter_map(|entry| entry.socket.recv_buffer_size().ok()).sum()
     }
 
-    /// Makes all sockets available to the next calls of [`SocketPool::bind`]. Call this after their
-    /// listeners have stopped.
+    /// Marks all sockets as unused, without closing them, so that the next calls of [`SocketPool::bind`] can
+    /// reuse them. Call this after their listeners have stopped.
     pub fn release_all(&self) {
         lock_ignore_poison(&self.entries).iter_mut().for_each(|entry| entry.usage = SocketUsage::Unused);
     }
 
-    /// Closes the pool's descriptors for the sockets that no listener needs. Returns the addresses of those
-    /// that no listener has requested at all.
+    /// Closes the pool's descriptors for the sockets that no listener needs, including those that exceed the
+    /// number of threads on an address. Returns the addresses of the closed sockets that no listener has
+    /// requested at all.
     pub fn close_unused(&self) -> Vec<SocketAddr> {
         let unneeded: Vec<PoolEntry> = {
             let mut entries = lock_ignore_poison(&self.entries);
@@ -147,9 +148,9 @@ impl SocketPool {
         lock_ignore_poison(&self.closed).clone()
     }
 
-    /// Permits the threads that read [`BoundSockets::surplus_udp`] to close those sockets. Call this once the
-    /// other processes that hold them are closing them, because the kernel delivers queries to a socket for
-    /// as long as any process holds it.
+    /// Permits closing the inherited UDP sockets that exceed the configured number of threads
+    /// ([`BoundSockets::surplus_udp`]). Call this once the other processes that hold them are closing them,
+    /// because the kernel delivers queries to a socket for as long as any process holds it.
     pub fn retire_surplus(&self) {
         self.is_retiring_surplus.store(true, Ordering::Relaxed);
     }
@@ -275,7 +276,8 @@ fn gather_sockets(
     Ok(sockets)
 }
 
-/// Binds new sockets to `address`, in advance if this machine does not have the address yet.
+/// Creates `udp_count` UDP sockets and `tcp_count` TCP listeners on `address`. If this machine does not have
+/// the address yet, retries with nonlocal binding, so that they work once it is assigned.
 fn bind_even_if_unassigned(
     address: SocketAddr,
     udp_count: usize,
@@ -293,8 +295,8 @@ fn bind_even_if_unassigned(
     }
 }
 
-/// Returns a descriptor for each of `count` threads, and the sockets that are left over. If there are fewer
-/// `sockets` than threads, several threads share one.
+/// Distributes `sockets` among `count` threads. Returns one descriptor for each thread, and the sockets that
+/// are left over. If there are fewer sockets than threads, several threads share one.
 fn assign_to_threads<S: From<Socket>>(
     mut sockets: Vec<Socket>,
     count: usize,
@@ -305,7 +307,7 @@ fn assign_to_threads<S: From<Socket>>(
     Ok((sockets.into_iter().chain(shared).map(S::from).collect(), surplus.into_iter().map(S::from).collect()))
 }
 
-/// Returns the number that identifies `socket` in every process that holds it.
+/// Returns the inode number of `socket`, which identifies it in every process that holds it.
 fn read_socket_id(socket: &Socket) -> io::Result<SocketId> {
     Ok(SocketId(File::from(OwnedFd::from(socket.try_clone()?)).metadata()?.ino()))
 }

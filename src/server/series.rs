@@ -20,8 +20,8 @@ const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 /// The interval between saves, which is how much of the graphs a crash can lose.
 const SAVE_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Loads the saved time series, and extends them once per second until shutdown. Saves them once per minute
-/// and at shutdown.
+/// Records the traffic and health time series for the dashboard's graphs: loads the saved ones, and adds a
+/// sample once per second until shutdown. Saves them once per minute and at shutdown.
 pub(crate) async fn record_series(context: ServerContext) {
     let ServerContext { snapshot_cell, stats, state_dir, state_writer, mut shutdown, .. } = context;
     let (file, store, warning) = block_in_place(|| SeriesFile::load(&state_dir));
@@ -70,7 +70,8 @@ struct SeriesSaver {
 }
 
 impl SeriesSaver {
-    /// Writes the unsaved part of the time series to the state directory. The error is a short reason.
+    /// Writes the unsaved part of the traffic and health time series to the state directory. The error is a
+    /// short reason.
     fn save(&self) -> Result<(), String> {
         let mut file = lock_ignore_poison(&self.file);
         file.save(&self.stats.series()).map(drop).map_err(|error| error.to_string())

@@ -131,8 +131,9 @@ pub(crate) enum StartMode {
     Takeover { control_listener: OwnedFd, gate: StartGate },
 }
 
-/// Starts all parts of a server for the configuration `initial`, next to what `mode` says is already running.
-/// `loader` loads the configuration for each reload, and `sockets` provides the listening sockets.
+/// Starts all parts of a server for the configuration `initial`. `mode` says whether this is an ordinary
+/// start or a takeover from an old process that is still answering queries. `loader` loads the configuration
+/// for each reload, and `sockets` provides the listening sockets.
 pub(crate) fn start_in_mode(
     mode: StartMode,
     initial: InitialConfig,

@@ -16,7 +16,8 @@ impl WritePermit {
         (!*is_revoked).then(write)
     }
 
-    /// Waits for the writes in progress, and prevents all later ones.
+    /// Waits for the background threads' writes to the state directory that are in progress, and prevents all
+    /// later ones, so that another process can take the directory over.
     pub(crate) fn revoke(&self) {
         *self.is_revoked.write().unwrap_or_else(PoisonError::into_inner) = true;
     }

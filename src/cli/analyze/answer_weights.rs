@@ -25,7 +25,8 @@ impl AnswerWeights {
         Ok(AnswerWeights::from_status(&server.get_typed("/status")?))
     }
 
-    /// Returns the number of queries for each cluster, or `None` if the server has not steered any.
+    /// Returns how many queries the server has answered with each cluster's addresses, by cluster name, or
+    /// `None` if it has not answered any such query yet.
     pub(crate) fn by_cluster(&self) -> Option<&BTreeMap<Arc<str>, u64>> {
         match self {
             AnswerWeights::Recent(counts) | AnswerWeights::SinceStartup(counts) => Some(counts),
@@ -33,7 +34,8 @@ impl AnswerWeights {
         }
     }
 
-    /// Adds a warning to the `notes` on a prediction unless it is weighted by recent queries.
+    /// Adds a warning to the `notes` that are printed with a traffic prediction if its shares are not based
+    /// on the server's recent queries, but on all queries since startup or on address space.
     pub(crate) fn add_warning_to(&self, notes: &mut LiveNotes) {
         match self {
             AnswerWeights::Recent(_) => {}

@@ -374,9 +374,12 @@ impl ConfigVersion {
     }
 }
 
-/// Replaces `change`, the comparison of the `old` and `new` configuration with all nodes healthy, by their
-/// comparison in the state of the running server `live`, and returns notes on that state. `weights` has the
-/// server's number of answers by cluster. Keeps the broken guarantees, because an outage must not hide them.
+/// Recomputes `change`, the predicted effect of going from the `old` to the `new` configuration with all
+/// nodes healthy, using the actual node health and overrides of the running server `live`. `weights` has the
+/// server's number of answers by cluster. Returns warnings and a description of that state, to print with the
+/// prediction.
+///
+/// Keeps the guarantees that `change` reports as broken, because an outage must not hide them.
 fn apply_live_state(
     change: &mut ChangeReport,
     mut live: LiveServer,

@@ -77,7 +77,8 @@ impl LiveNotes {
         notes
     }
 
-    /// Adds a reason why the server may behave differently from the prediction, unless it is already listed.
+    /// Adds a reason why the running server may behave differently from the simulation that these notes
+    /// accompany, unless it is already listed.
     pub(crate) fn add_warning(&mut self, warning: impl Into<String>) {
         let warning = warning.into();
         if !self.warnings.contains(&warning) {
@@ -85,13 +86,14 @@ impl LiveNotes {
         }
     }
 
-    /// Adds the warnings of `other`, the notes on the same server state under another configuration.
+    /// Adds the warnings of `other` that are not listed yet. `other` holds the notes from simulating the same
+    /// running server under another configuration.
     pub(super) fn merge_warnings(&mut self, other: LiveNotes) {
         other.warnings.into_iter().for_each(|warning| self.add_warning(warning));
     }
 
-    /// Returns the warnings about the prediction, followed by the server state that it starts from, as lines
-    /// of text.
+    /// Returns these notes on a traffic prediction as lines of text: warnings about why it may be inaccurate,
+    /// followed by the clusters of the running server that are not fully in rotation.
     pub(crate) fn to_lines(&self) -> Vec<String> {
         let mut lines: Vec<String> =
             self.warnings.iter().map(|warning| format!("WARNING: {warning}")).collect();
@@ -107,8 +109,8 @@ impl LiveNotes {
         lines
     }
 
-    /// Prints these notes as the start of a prediction's report in `format`. JSON output has the notes as a
-    /// key, so in that case they go to standard error.
+    /// Prints these notes (warnings and the running server's state) as the start of a traffic prediction's
+    /// report in `format`. JSON output has the notes as a key, so in that case they go to standard error.
     pub(crate) fn print_header(&self, format: ImpactFormat) {
         let marker = match format {
             ImpactFormat::Json => return self.print_to_stderr(),
@@ -119,7 +121,8 @@ impl LiveNotes {
         print_stdout(lines.concat() + "\n");
     }
 
-    /// Prints the warnings about the prediction, and the server state that it starts from, to standard error.
+    /// Prints these notes on a traffic prediction to standard error: why it may be inaccurate, and which
+    /// clusters of the running server are not fully in rotation.
     pub(super) fn print_to_stderr(&self) {
         self.to_lines().iter().for_each(|line| eprintln!("steerdns: {line}"));
     }

@@ -43,14 +43,15 @@ impl LiveServer {
         Ok(LiveServer { state, is_complete, plan: server.get_json("/plan")? })
     }
 
-    /// Returns the nodes that the running server has from its clusters' inventories, or `None` if it is too
-    /// old to report them.
+    /// Returns the nodes that the running server has discovered from its clusters' external inventories, or
+    /// `None` if its version is too old to report them.
     pub(crate) fn inventory_nodes(&self) -> Option<StoredNodes> {
         self.is_complete.then(|| StoredNodes::from_memberships(self.state.inventories.clone()))
     }
 
-    /// Returns the compiled configuration `plan` with the running server's inventory nodes. For an older
-    /// server, uses those that it has stored in `state_dir`.
+    /// Returns the compiled configuration `plan` with the nodes that the running server has discovered from
+    /// external inventories. If the server is too old to report them, uses those that it has stored in
+    /// `state_dir`.
     pub(crate) fn add_inventory_nodes(&self, plan: Plan, state_dir: &Path) -> Arc<Plan> {
         match self.inventory_nodes() {
             Some(nodes) => nodes.apply_to(&Arc::new(plan)),

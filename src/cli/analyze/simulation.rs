@@ -78,9 +78,9 @@ impl SimulationBaseline {
         (predict_from_state(publisher, before, is_down, locations, DEFAULT_PEAK_UTILIZATION, *now), *now)
     }
 
-    /// Converts `counts`, a server's numbers of answers by cluster in a past period, to the numbers that the
-    /// clusters would have had in this state. The traffic of a cluster that is out of rotation then counts
-    /// for the clusters that have taken it over.
+    /// Converts `counts`, how many queries a server sent to each cluster in a past period, to the numbers
+    /// that the clusters would have had with this simulation's initial node health and overrides. The traffic
+    /// of a cluster that is out of rotation then counts for the clusters that have taken it over.
     pub(crate) fn reassign_answer_counts(
         &self,
         counts: &BTreeMap<Arc<str>, u64>,

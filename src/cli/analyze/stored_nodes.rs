@@ -71,8 +71,8 @@ impl StoredNodes {
         lines
     }
 
-    /// Prints to standard error which clusters of the compiled configuration `plan` have a stored list from
-    /// their inventory, and which have none.
+    /// Prints to standard error, for the clusters of the compiled configuration `plan` that get their nodes
+    /// from an external inventory, whether a server has stored a node list for them.
     pub(crate) fn print_notes(&self, plan: &Plan) {
         for line in self.describe(plan) {
             eprintln!("steerdns: {line}");
@@ -80,8 +80,8 @@ impl StoredNodes {
     }
 }
 
-/// Returns the compiled configuration `plan` with the nodes from inventories that a server stored in
-/// `state_dir`, and prints to standard error which clusters have such nodes.
+/// Returns the compiled configuration `plan` with the nodes that a server discovered from external
+/// inventories and stored in `state_dir`, and prints to standard error which clusters have such nodes.
 pub(crate) fn add_stored_nodes(plan: Plan, state_dir: &Path) -> Arc<Plan> {
     let stored = StoredNodes::read(state_dir);
     stored.print_notes(&plan);
@@ -90,7 +90,7 @@ pub(crate) fn add_stored_nodes(plan: Plan, state_dir: &Path) -> Arc<Plan> {
 
 /// Returns the compiled configuration `plan` with the addresses that clusters have registered by DNS UPDATE
 /// as nodes, and the records of its dynamic zones. Reads them from the journal in `state_dir`. Without any
-/// records, the plan keeps its placeholders, as if every cluster had registered every name.
+/// records, the plan keeps its made-up stand-in nodes, as if every cluster had registered every name.
 pub(crate) fn add_dynamic_nodes(plan: Arc<Plan>, state_dir: &Path) -> (Arc<Plan>, DynamicZones) {
     let journal = plan
         .accepts_updates()

@@ -133,8 +133,9 @@ fn read_server_config(config: &ConfigArgs) -> Result<ServerConfig, String> {
     })
 }
 
-/// Fails if this server issues its own fleet certificate with a CA key that all members share, because it
-/// would replace any other credentials at its next start.
+/// Fails if `[fleet] ca_key_file` is set, which rules out `fleet init` and `fleet join`. Such a nameserver
+/// issues its own certificate with the CA key that all nameservers of the fleet share, and would replace any
+/// other credentials at its next start.
 fn reject_shared_ca_key(server: &ServerConfig) -> Result<(), String> {
     if server.fleet.as_ref().is_some_and(|fleet| fleet.value.ca_key_file.is_some()) {
         return Err("this nameserver joins its fleet automatically because `[fleet] ca_key_file` is set; \

@@ -57,8 +57,9 @@ fn prompt_for_check(service: InitService, input: &mut impl BufRead) -> Result<Ve
     })
 }
 
-/// Returns the location of a cluster whose name gave the result `place`. Unless the name identifies exactly
-/// one city, lists the cities that it may mean and asks the user of `steerdns init`.
+/// Returns the location of a cluster for `steerdns init`. `place` is the result of looking up the cluster's
+/// name as a city. Unless it is exactly one city, lists the candidates and reads the user's choice from
+/// `input`.
 fn prompt_for_location(place: &PlaceMatch, input: &mut impl BufRead) -> Result<InitLocation, String> {
     if let PlaceMatch::Found(city) = *place {
         return Ok(InitLocation::City(city));

@@ -32,7 +32,8 @@ pub struct RawDiscovery {
     pub roots: Option<SpannedValue<PathBuf>>,
 }
 
-/// Parses a cluster's `inventory` table. Reports an error and returns `None` if it is invalid.
+/// Parses a cluster's `inventory` table, which says how to fetch its node list from a URL, a file or DNS.
+/// Reports an error and returns `None` if it is invalid.
 pub(super) fn parse_discovery(
     value: &ConfigValue<'_>,
     diagnostics: &mut Vec<Diagnostic>,
@@ -66,8 +67,9 @@ pub(super) fn parse_discovery(
     Some(RawDiscovery { settings, max_span: max?.span, token_file, roots })
 }
 
-/// Reports an inventory whose `max` does not suit its cluster: together with the configured `nodes`, that
-/// many nodes would exceed the address limit, or would be fewer than `min_nodes`.
+/// Reports an error if `max`, the most nodes that a cluster accepts from its external inventory, does not
+/// suit the cluster: together with the configured `nodes`, that many nodes would exceed the address limit, or
+/// would be fewer than `min_nodes`.
 pub(super) fn validate_nodes_max(
     discovery: &RawDiscovery,
     nodes: &[RawNode],
@@ -131,8 +133,9 @@ fn take_source(
     }
 }
 
-/// Parses an inventory's `url` and `headers`. Reports a `token_file` that would be sent without TLS, or that
-/// conflicts with an `Authorization` header. Errors never quote the URL, which may contain a secret.
+/// Parses the `url` and `headers` with which a cluster's node list is fetched from an external inventory.
+/// Reports a `token_file` that would be sent without TLS, or that conflicts with an `Authorization` header.
+/// Errors never quote the URL, which may contain a secret.
 fn parse_endpoint(
     url: &ConfigValue<'_>,
     headers: Option<&ConfigValue<'_>>,
@@ -180,8 +183,9 @@ fn parse_url_host(url: &str) -> Result<String, String> {
     split_host_port(authority).map(|(host, _)| host)
 }
 
-/// Parses an inventory's `dns` name, which is absolute even without a trailing dot, and `record_type`, its
-/// `type` key.
+/// Parses the `dns` key of a cluster's `inventory` table: the name whose address or SRV records list the
+/// cluster's nodes, which is absolute even without a trailing dot. `record_type` is the `type` key; without
+/// it, a leading underscore means SRV.
 fn parse_dns_source(
     value: &ConfigValue<'_>,
     record_type: Option<&ConfigValue<'_>>,

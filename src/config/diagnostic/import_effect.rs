@@ -32,7 +32,8 @@ impl Diagnostic {
         self
     }
 
-    /// Marks an import diagnostic as reporting `count` placeholder records that the source does not have.
+    /// Marks a diagnostic from importing another DNS product's configuration as reporting `count` records
+    /// that the importer made up, such as a stand-in NS record for a zone that has none.
     pub(crate) fn adding_placeholders(mut self, count: usize) -> Diagnostic {
         self.import_effect.outcome = ImportOutcome::Placeholders(count);
         self

@@ -111,8 +111,8 @@ pub(super) fn guess_site_location(
     )
 }
 
-/// Returns the name of the city near `location` among those that a site's name may refer to (`named`), or an
-/// empty string if there is none.
+/// Returns the name of the first city in `named`, the cities that an imported data center's name may refer
+/// to, that is near its coordinates `location`. Returns an empty string if there is none.
 fn name_of_nearby_city(named: &PlaceMatch, location: GeoPoint) -> String {
     let nearby =
         named.candidates().into_iter().find(|city| city.point().distance_km(location) <= SAME_CITY_KM);

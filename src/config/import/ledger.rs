@@ -78,8 +78,9 @@ struct TreePosition<'a> {
 }
 
 impl ImportLedger {
-    /// Registers a parsed source file, so that the parts of `root` that are still unread when the import ends
-    /// are reported. Reading a clone of a value counts as reading the value.
+    /// Registers `root`, a parsed file of another DNS product, so that the settings in it that the importer
+    /// never reads are reported when the import ends. `rules` says which ones need no warning. Reading a
+    /// clone of a value counts as reading the value.
     pub(super) fn track(&self, root: &SourceValue, rules: &'static LedgerRules) {
         self.trees.borrow_mut().push((root.clone(), rules));
     }
@@ -97,8 +98,8 @@ impl ImportLedger {
 }
 
 impl LedgerBalance {
-    /// Returns warnings about the unread parts of the source. All occurrences of a key share one warning, and
-    /// so do the keys of a table that has many unread ones.
+    /// Returns "not imported" warnings about the settings in the imported files that the importer never read.
+    /// All occurrences of a key share one warning, and so do the keys of a table that has many unread ones.
     pub(super) fn warnings(&self) -> Vec<Diagnostic> {
         let mut tables: BTreeMap<&str, Vec<(&str, LeftoverGroup)>> = BTreeMap::new();
         for (key, parents) in &self.leftovers {
@@ -119,8 +120,9 @@ impl LedgerBalance {
         warnings
     }
 
-    /// Collects the unread parts of each item or entry of the list or table `value`. Returns whether there
-    /// are any that need a warning.
+    /// Records the settings that the importer never read in each item or entry of `value`, a list or table at
+    /// `position` in an imported file. Returns whether any of them need a "not imported" warning under
+    /// `rules`.
     fn collect_children(
         &mut self,
         value: &SourceValue,
@@ -148,8 +150,9 @@ impl LedgerBalance {
         has_leftovers
     }
 
-    /// Collects the unread parts of `value`. A list or table of which nothing was read counts as one part.
-    /// Returns whether there are any that need a warning.
+    /// Records the parts of `value`, at `position` in an imported file, that the importer never read. A list
+    /// or table of which nothing was read counts as one part. Returns whether any of them need a "not
+    /// imported" warning under `rules`.
     fn collect_value(
         &mut self,
         value: &SourceValue,
@@ -192,8 +195,9 @@ impl LedgerBalance {
     }
 }
 
-/// Creates one warning about the unread keys of the tables named `parent`. `groups` pairs each key with its
-/// occurrences, and must not be empty. Values are not quoted, because they may be secrets.
+/// Creates one "not imported" warning about the keys that the importer never read in the source file's tables
+/// named `parent`. `groups` pairs each key with its occurrences, and must not be empty. Values are not
+/// quoted, because they may be secrets.
 fn leftover_warning(parent: &str, groups: &[(&str, LeftoverGroup)]) -> Diagnostic {
     let (first_key, first) = &groups[0];
     let count: usize = groups.iter().map(|(_, group)| group.count).sum();

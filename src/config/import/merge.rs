@@ -94,7 +94,8 @@ impl SiteRouting {
         self.rules.extend(catch_all);
     }
 
-    /// Records that some client routing rules were dropped, so that the import warns about their service.
+    /// Records that some of an imported name's rules for routing clients to addresses were dropped, so that
+    /// the import later warns about that name.
     fn mark_dropped_rules(&mut self) {
         if let Some(site) = self.sites.first_mut() {
             site.has_dropped_rules = true;

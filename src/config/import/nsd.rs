@@ -116,7 +116,8 @@ pub(super) fn import_file(
 }
 
 /// Returns the settings of an NSD `zone:` clause in order, replacing each `include-pattern` with the settings
-/// of that one of `patterns` (named groups of settings). A reference to an unknown pattern is not consumed.
+/// of that one of `patterns` (named groups of settings). A reference to an unknown pattern is left unread, so
+/// that the import warns about it.
 fn expand_patterns<'v>(zone_config: &'v SourceValue, patterns: &[&'v SourceValue]) -> Vec<&'v SourceEntry> {
     let mut pending: Vec<&SourceEntry> = zone_config.entries().iter().rev().collect();
     let (mut settings, mut pattern_count) = (Vec::new(), 0);

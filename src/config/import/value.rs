@@ -48,7 +48,9 @@ impl SourceValue {
         SourceValue { span, content, is_read: Rc::default() }
     }
 
-    /// Returns a copy that must be consumed separately from this value, unlike a clone.
+    /// Returns a deep copy of this value from an imported file, with every part marked as not yet read. A
+    /// clone shares those marks, which decide what is reported as not imported; reading this copy does not
+    /// affect the original.
     pub(super) fn unread_copy(&self) -> SourceValue {
         let copy_entry = |entry: &SourceEntry| SourceEntry {
             key: entry.key.clone(),
@@ -70,7 +72,8 @@ impl SourceValue {
         self.peek_text().inspect(|_| self.is_read.set(true))
     }
 
-    /// Returns the text of a scalar without consuming it, or `None` for a list, a table or null.
+    /// Returns the text of this scalar from an imported file, or `None` for a list, a table or null. Does not
+    /// mark the value as read, so it can still be reported as not imported.
     pub(super) fn peek_text(&self) -> Option<&str> {
         match &self.content {
             SourceContent::Scalar(text) => Some(text),
@@ -78,21 +81,23 @@ impl SourceValue {
         }
     }
 
-    /// Returns the text under `key` in this imported table without consuming it, or `None` if the key is
-    /// missing or its value is not a scalar.
+    /// Returns the text under `key` in this table from an imported file, or `None` if the key is missing or
+    /// its value is not a scalar. Does not mark the value as read, so it can still be reported as not
+    /// imported.
     pub(super) fn peek_str(&self, key: &str) -> Option<&str> {
         self.get(key)?.peek_text()
     }
 
-    /// Marks this table as one that the importer knows, so that its unread keys are reported by name even if
-    /// none of its keys is read.
+    /// Marks this table in an imported file as one that the importer knows. "Not imported" warnings then name
+    /// its unread keys instead of the whole table, even if none of its keys is read.
     pub(super) fn recognize_table(&self) {
         if matches!(self.content, SourceContent::Table(_)) {
             self.is_read.set(true);
         }
     }
 
-    /// Returns whether this value is a scalar that the importer has consumed, or a table that it recognized.
+    /// Returns whether the importer has used this scalar, or has recognized this table as one that it knows.
+    /// Values that stay unread are reported as not imported.
     pub(super) fn is_read(&self) -> bool {
         self.is_read.get()
     }

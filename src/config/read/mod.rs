@@ -473,7 +473,8 @@ impl ConfigReader<'_> {
         Diagnostic::global_error(message)
     }
 
-    /// Reports that the file at `path` is really of another `kind`, and how to get the expected file.
+    /// Reports an error that the file at `path` is not the expected input but a `kind` such as an archive, an
+    /// HTML page or a Git LFS pointer, and says how to get the expected file.
     fn report_wrong_kind(&mut self, path: &Path, kind: FileKind) {
         let message = format!("`{}` {}", format_value(&path.to_string_lossy()), kind.error_message());
         self.diagnostics.push(Diagnostic::global_error(message));

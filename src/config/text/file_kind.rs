@@ -142,8 +142,9 @@ impl FileKind {
             .or_else(|| detect_text(bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes).trim_ascii_start()))
     }
 
-    /// Returns whether such a file consists of lines of text. A reader that skips invalid lines may find
-    /// valid ones in it, so it should report the kind only if it finds none.
+    /// Returns whether this kind of file, such as an HTML page or a Git LFS pointer that was supplied by
+    /// mistake, consists of lines of text. A parser that skips invalid lines may find valid ones in it, so it
+    /// should report the wrong kind of file only if it finds none.
     pub fn is_text(self) -> bool {
         matches!(
             self,
@@ -234,7 +235,9 @@ pub fn has_mmdb_marker(bytes: &[u8]) -> bool {
     tail.windows(MMDB_MARKER.len()).any(|window| window == MMDB_MARKER)
 }
 
-/// Recognizes the kinds of files that are text. `text` starts at the file's first visible character.
+/// Recognizes text that is often supplied by mistake instead of the expected file, such as an HTML page, a
+/// download error or a Git LFS pointer. `text` starts at the file's first visible character. Returns `None`
+/// for any other text.
 fn detect_text(text: &[u8]) -> Option<FileKind> {
     let has_prefix = |prefix: &str| {
         text.get(..prefix.len()).is_some_and(|start| start.eq_ignore_ascii_case(prefix.as_bytes()))

@@ -18,8 +18,8 @@ use steerdns_core::topology::discovery::{DiscoverySource, NodeDiscovery};
 /// The key of the first node that stands in for an inventory's nodes.
 const PLACEHOLDER_NODE_KEY: &str = "inventory";
 
-/// Gives each of the `clusters` that sets `inventory` its token and root certificates, and placeholders for
-/// the nodes that will be listed.
+/// Completes each of the `clusters` that fetches its node list from an external inventory: adds the bearer
+/// token and root certificates for fetching it, and made-up nodes that stand in for the list until runtime.
 pub(super) fn complete_inventories(
     config: &ParsedConfig,
     clusters: &mut Inventory,
@@ -33,9 +33,10 @@ pub(super) fn complete_inventories(
     }
 }
 
-/// Reports services that can choose a cluster with an inventory, but whose records would not follow its
-/// list: SRV records, which name nodes, and the fixed addresses that secondaries get by default.
-/// `service_spans` has the source location of each service in `input`.
+/// Reports services (steered names) that can send clients to a cluster whose nodes come from an external
+/// inventory, but whose records would not follow changes to that node list: SRV records, which need node
+/// hostnames, and the fixed addresses that secondaries get by default. `service_spans` has the source
+/// location of each service in `input`.
 pub(super) fn check_inventory_services(
     input: &PlanInput,
     service_spans: &[SourceSpan],
@@ -71,8 +72,9 @@ pub(super) fn check_inventory_services(
     }
 }
 
-/// Returns the settings of the inventory `raw` with the bearer token and the root certificates from their
-/// files. Unreadable files have already been reported.
+/// Completes `raw`, a cluster's settings for fetching its node list from an external inventory, with the
+/// bearer token and the root certificates from the files that it names. Unreadable files have already been
+/// reported.
 fn resolve_discovery(
     raw: &RawDiscovery,
     config: &ParsedConfig,
@@ -98,8 +100,9 @@ fn resolve_discovery(
     discovery
 }
 
-/// Adds stand-in nodes to `cluster` until it has `min_nodes` nodes in each address family that its inventory
-/// may list. Client maps, expectations and lints then treat the cluster as up, whatever the list contains.
+/// Adds made-up nodes to `cluster`, whose real nodes are fetched at runtime according to `discovery`, until
+/// it has `min_nodes` nodes in each address family that the fetched list may contain. Client-to-cluster maps,
+/// configured routing assertions and lints then treat the cluster as up, whatever the list contains.
 fn add_placeholder_nodes(cluster: &mut Cluster, discovery: &NodeDiscovery) {
     for family in IpFamily::ALL {
         let is_in_family = |ip: IpAddr| IpFamily::from_address(ip) == family;

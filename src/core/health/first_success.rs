@@ -42,8 +42,9 @@ impl<'k> UpHistory<'k> {
         history
     }
 
-    /// Returns whether the address in `key` had been up under the health check of that name or, if the check
-    /// is new, under all earlier checks. Returns `None` if the address is new.
+    /// Returns whether, before the reload or restart, the address in `key` had ever passed the health check
+    /// that `key` names or, if that check is new, all of its earlier checks. Returns `None` if the address is
+    /// new.
     pub(super) fn has_been_up(&self, key: &TargetKey) -> Option<bool> {
         self.by_key.get(key).or_else(|| self.by_address.get(&key.address)).copied()
     }

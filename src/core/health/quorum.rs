@@ -180,9 +180,10 @@ impl ClusterVotes {
         is_complete.then_some(ClusterVotes { targets_fingerprint, votes, target_hashes })
     }
 
-    /// Returns a peer's health votes in the order of this nameserver's `count` probe targets in the cluster,
-    /// or `None` if they cannot be matched. `fingerprint` and `hashes` identify those targets like the fields
-    /// of this type. The peer abstains on a target that it does not have.
+    /// Reorders these health votes from another nameserver to match this nameserver's `count` probe targets
+    /// (an address under one health check) in the cluster, or returns `None` if they cannot be matched.
+    /// `fingerprint` is a hash of the whole local list of targets, and `hashes` has one hash per target. The
+    /// peer abstains on a target that it does not have.
     pub(crate) fn match_to_targets(
         &self,
         fingerprint: u64,

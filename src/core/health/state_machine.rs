@@ -164,7 +164,8 @@ impl VerdictTracker {
         self.is_starting = true;
     }
 
-    /// Returns whether the probed address belongs to a node from an inventory that has not been up yet.
+    /// Returns whether the probed address belongs to a node that was discovered from an external inventory
+    /// and has not been up yet, so that it is assumed to be booting.
     pub(crate) fn is_starting(&self) -> bool {
         self.is_starting
     }

@@ -242,8 +242,8 @@ impl HealthTable {
         })
     }
 
-    /// Returns whether a probed address belongs to a node from an inventory that is still booting, so that
-    /// its failed probes are not failures.
+    /// Returns whether the probed address `id` belongs to a node that an external inventory has added and
+    /// that is still booting, so that its failed probes do not count as an outage.
     pub(crate) fn is_starting(&self, id: TargetId) -> bool {
         self.entry(id).is_starting()
     }
@@ -278,9 +278,10 @@ impl HealthTable {
             .fold(0, |mask, bit| mask | bit)
     }
 
-    /// Records that a probed address has been up, if this nameserver's probes or the fleet's votes now show
-    /// that. Call it after counting the votes. If so far only other nameservers have seen a node from an
-    /// inventory come up, returns when to call [`HealthTable::expire_startup_grace`].
+    /// Records that the probed address `id` has been up at least once, if this nameserver's probes or the
+    /// other nameservers' votes now show that. Call it after counting the votes. If so far only other
+    /// nameservers have seen a newly discovered node come up, returns when to call
+    /// [`HealthTable::expire_startup_grace`], after which local failures count.
     pub(crate) fn record_first_success(&mut self, id: TargetId, now: Instant) -> Option<Instant> {
         let entry = &mut self.entries[id.0 as usize];
         if entry.status.tracker.is_passing() {
@@ -306,8 +307,8 @@ impl HealthTable {
         }
     }
 
-    /// Lets this nameserver's failed probes of an address count again, if other nameservers saw its node come
-    /// up long enough ago for the local probes to have confirmed that.
+    /// Stops excusing this nameserver's failed probes of the address `id` as a node that is still booting, if
+    /// other nameservers saw the node come up long enough ago for the local probes to have confirmed that.
     pub(crate) fn expire_startup_grace(&mut self, id: TargetId, now: Instant) {
         let entry = &mut self.entries[id.0 as usize];
         if matches!(entry.first_success, FirstSuccess::SeenByPeers(deadline) if deadline <= now) {
@@ -602,8 +603,9 @@ fn composite_recovery_time(min_up: u8, layers: impl Iterator<Item = MemberVerdic
 }
 
 impl HealthTableEntry {
-    /// Returns whether this address belongs to a node from an inventory that is still booting: it fails this
-    /// nameserver's probes, and has never been up or only just came up for other nameservers.
+    /// Returns whether this address belongs to a node that an external inventory has added and that is still
+    /// booting: it fails this nameserver's probes, and has never been up or only just came up for other
+    /// nameservers.
     fn is_starting(&self) -> bool {
         self.target.is_discovered
             && self.first_success != FirstSuccess::Seen

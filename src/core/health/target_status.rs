@@ -142,8 +142,9 @@ impl TargetVerdict {
 }
 
 impl StoredVerdict {
-    /// Creates the state file's entry for the address that `spec` probes, if it has been up but this server
-    /// has no probe result, for example because other nameservers probe it. The entry's verdict has expired.
+    /// Creates the health state file's entry for the address that `spec` probes, if it has been up but this
+    /// server has no probe result, for example because other nameservers probe it. The entry's health status
+    /// is marked as expired, so it only records that the address has been up.
     pub(crate) fn without_result(spec: &ProbeSpec) -> StoredVerdict {
         StoredVerdict {
             key: spec.key.clone(),

@@ -174,12 +174,15 @@ pub enum NodeOrigin {
 }
 
 impl NodeOrigin {
-    /// Returns whether the node is a real machine that an external inventory lists or listed earlier.
+    /// Returns whether the node came from an external inventory (service discovery source), which lists it
+    /// now or listed it earlier. Configured nodes and the stand-ins that commands use when they have no list
+    /// do not count.
     pub fn is_discovered(self) -> bool {
         matches!(self, NodeOrigin::Listed | NodeOrigin::Retained | NodeOrigin::Draining)
     }
 
-    /// Returns whether the node's inventory no longer lists it, so that it is expected to go down.
+    /// Returns whether the external inventory (service discovery source) that the node came from no longer
+    /// lists it, so that it is expected to go down.
     pub fn is_departing(self) -> bool {
         matches!(self, NodeOrigin::Retained | NodeOrigin::Draining)
     }
@@ -389,9 +392,9 @@ impl Cluster {
         self.nodes.iter().filter(|node| node.origin == NodeOrigin::Configured)
     }
 
-    /// Returns the load that the cluster can handle when all of its current nodes are up, or `None` if it has
-    /// no capacity. With `capacity_per_node`, an empty cluster counts as one node, and an inventory whose
-    /// list is not available counts as full.
+    /// Returns the load that the cluster can handle when all of its current nodes are up, or `None` if no
+    /// capacity is configured. With `capacity_per_node`, an empty cluster counts as one node, and one whose
+    /// service discovery list is not available counts as having its maximum number of nodes.
     pub fn total_capacity(&self) -> Option<u64> {
         if self.nodes.iter().any(|node| node.origin == NodeOrigin::Placeholder) {
             return self.max_capacity();
@@ -399,14 +402,15 @@ impl Cluster {
         self.capacity_for_nodes(self.nodes.len())
     }
 
-    /// Returns the load that the cluster can handle when its inventory, if any, lists as many nodes as it
-    /// may. Returns `None` if the cluster has no capacity.
+    /// Returns the load that the cluster can handle when its external inventory (service discovery source),
+    /// if any, lists the maximum permitted number of nodes. Returns `None` if no capacity is configured.
     pub fn max_capacity(&self) -> Option<u64> {
         let listed = self.discovery.as_ref().map_or(0, |discovery| discovery.nodes_max);
         self.capacity_for_nodes(self.configured_nodes().count() + listed)
     }
 
-    /// Returns the cluster's `capacity`, or else `capacity_per_node` times `count` nodes, but at least one.
+    /// Returns the load that the cluster can handle with `count` nodes: its `capacity` setting, or else
+    /// `capacity_per_node` times `count`, where zero nodes count as one. Returns `None` if neither is set.
     fn capacity_for_nodes(&self, count: usize) -> Option<u64> {
         self.capacity.or_else(|| Some(self.capacity_per_node?.saturating_mul(count.max(1) as u64)))
     }
@@ -416,7 +420,8 @@ impl Cluster {
         self.members(family).next().is_some()
     }
 
-    /// Returns whether any node has an address of `family`, or the cluster's inventory may list one.
+    /// Returns whether any node has an address of `family` (IPv4 or IPv6), or the cluster's service discovery
+    /// settings permit nodes from a network of that family.
     pub(crate) fn may_have_family(&self, family: IpFamily) -> bool {
         let mut networks = self.discovery.iter().flat_map(|discovery| &discovery.networks);
         self.has_family(family) || networks.any(|network| IpFamily::from_address(network.address()) == family)

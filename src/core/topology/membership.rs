@@ -41,13 +41,15 @@ pub struct ClusterMembership {
 }
 
 impl ClusterMembership {
-    /// Returns the number of nodes that have left the inventory's list but have not been removed yet.
+    /// Returns the number of nodes that the cluster's external inventory (service discovery source) no longer
+    /// lists, but that have not been removed from the cluster yet.
     pub(crate) fn departing_count(&self) -> usize {
         self.retained.len() + self.draining.len()
     }
 
-    /// Updates the cluster's nodes to a new `list` from its inventory. Nodes that are no longer listed are
-    /// drained, unless they are more than half of the previous list: then they stay in rotation.
+    /// Updates the cluster's nodes to a new `list` from its external inventory (service discovery source).
+    /// Nodes that are no longer listed are drained, unless they are more than half of the previous list: then
+    /// the inventory may be faulty, so they stay in rotation.
     ///
     /// Nodes are compared by address, so a node that is only renamed does not count as absent.
     pub(crate) fn apply_list(&mut self, list: &NodeList) {
@@ -83,11 +85,12 @@ impl ClusterMembership {
         }
     }
 
-    /// Returns all nodes of `cluster`: its configured ones, followed by those from its inventory in the order
-    /// of their addresses.
+    /// Returns all nodes of `cluster`: its configured ones, followed by those from its external inventory
+    /// (service discovery source) in the order of their addresses.
     ///
-    /// Skips what the cluster's current settings do not allow, because they may have changed since the nodes
-    /// were listed. If the cluster is full, nodes in rotation take precedence over new and draining ones.
+    /// Skips discovered addresses that the cluster's current settings do not allow, because the settings may
+    /// have changed since they were listed. If the cluster has reached its limit of addresses, nodes in
+    /// rotation take precedence over new and draining ones.
     pub(crate) fn build_nodes(&self, cluster: &Cluster) -> Vec<Node> {
         let mut nodes: Vec<Node> = cluster.configured_nodes().cloned().collect();
         let Some(discovery) = &cluster.discovery else { return nodes };

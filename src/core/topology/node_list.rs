@@ -80,8 +80,9 @@ impl InventoryEntry {
         InventoryEntry { ip, port, name: None, weight: None }
     }
 
-    /// Returns the key of this address's node: its name label in lowercase, or else a key that is derived from
-    /// the address. An empty label counts as absent, as in Prometheus.
+    /// Returns the name of the node that service discovery listed with this address: its name label in
+    /// lowercase, or else a name that is derived from the address. An empty label counts as absent, as in
+    /// Prometheus. Fails if the name is not a valid hostname label.
     fn node_key(&self) -> Result<String, NodeListError> {
         let Some(name) = self.name.as_deref().filter(|name| !name.is_empty()) else {
             return Ok(key_for_address(self.ip.to_canonical()));
@@ -93,7 +94,9 @@ impl InventoryEntry {
         if is_label { Ok(name.to_ascii_lowercase()) } else { Err(NodeListError::InvalidName(self.ip)) }
     }
 
-    /// Returns the weight of this address's node: the value of its weight label, or 1 if it has none.
+    /// Returns the load balancing weight of the node that service discovery listed with this address: the
+    /// value of its weight label, or 1 if it has none. Fails if the value is not an integer in the permitted
+    /// range.
     fn node_weight(&self) -> Result<u32, NodeListError> {
         let Some(text) = self.weight.as_deref().filter(|text| !text.is_empty()) else { return Ok(1) };
         let weight = text.parse::<u32>().ok().filter(|weight| (1..=WEIGHT_MAX).contains(weight));
@@ -102,7 +105,8 @@ impl InventoryEntry {
 }
 
 impl ListedNode {
-    /// Returns whether both nodes have an address in common, and so are the same machine.
+    /// Returns whether two nodes from service discovery have an IP address in common, and so are the same
+    /// machine.
     pub(crate) fn shares_address_with(&self, other: &ListedNode) -> bool {
         self.addresses.keys().any(|ip| other.addresses.contains_key(ip))
     }
@@ -163,15 +167,15 @@ impl NodeList {
         &self.nodes
     }
 
-    /// Returns the listed addresses that were skipped because they are outside the inventory's `networks` or
-    /// are not host addresses, in ascending order.
+    /// Returns the addresses from service discovery that were skipped because they are outside the permitted
+    /// `networks` or are not host addresses, in ascending order.
     pub fn rejected_addresses(&self) -> &[IpAddr] {
         &self.rejected
     }
 }
 
-/// Derives a node's key from its address, such as `192-0-2-11` or `2001-db8-0-0-0-0-0-11`. IPv6 addresses
-/// are not compressed, because a DNS label cannot start or end with a hyphen.
+/// Derives a name for a discovered node from its address, such as `192-0-2-11` or `2001-db8-0-0-0-0-0-11`.
+/// IPv6 addresses are not compressed, because a DNS label cannot start or end with a hyphen.
 pub(super) fn key_for_address(ip: IpAddr) -> String {
     match ip {
         IpAddr::V4(v4) => v4.to_string().replace('.', "-"),

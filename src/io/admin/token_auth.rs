@@ -73,7 +73,8 @@ impl TokenAuthenticator {
         }
     }
 
-    /// Returns whether the active configuration has a token that may make changes.
+    /// Returns whether the active configuration has an admin API token with the `operate` role, which may
+    /// make changes such as draining nodes.
     pub(crate) fn has_operate_token(&self) -> bool {
         (self.access)().has_token_for(AdminRole::Operate)
     }

@@ -30,7 +30,8 @@ pub struct KeyVote {
 /// One server's votes, by [`zone_id`].
 pub type KeyVotes = BTreeMap<String, KeyVote>;
 
-/// Returns the text that identifies the zone `origin` in elections: the start of its key file names.
+/// Returns the ID of the zone named `origin` in the fleet's elections of who generates its DNSSEC keys: the
+/// common prefix of its key file names, in lowercase.
 pub fn zone_id(origin: &Name) -> String {
     file_prefix(origin).to_ascii_lowercase()
 }
@@ -80,9 +81,10 @@ pub struct KeyElection<'a> {
 }
 
 impl KeyElection<'_> {
-    /// Updates this server's `votes` on who generates each zone's first DNSSEC keys: ends those that no
-    /// longer bind it, votes for the claims of its peers, and claims the remaining zones that it needs keys
-    /// for. `claim` identifies new claims, and must differ from call to call.
+    /// Updates this server's `votes` on which nameserver generates each zone's first DNSSEC keys. Drops the
+    /// votes that it no longer has to keep, votes for peers that are candidates, and votes for itself for the
+    /// remaining zones that it needs keys for. `claim` is the ID of such a new candidacy, and must differ
+    /// from call to call.
     pub fn update_votes(&self, votes: &mut KeyVotes, claim: u64) {
         votes.retain(|zone, vote| !self.zones_with_keys.contains(zone) && self.is_binding(zone, vote));
         let own_claim = KeyVote { candidate: Arc::clone(self.name), claim };
@@ -94,8 +96,9 @@ impl KeyElection<'_> {
         }
     }
 
-    /// Returns whether this server may generate the first DNSSEC keys of `zone`, given its own saved `votes`.
-    /// Returns `None` if it has not voted on that zone.
+    /// Returns the state of the fleet's election of the server that generates the first DNSSEC keys of
+    /// `zone`: this server has won, lacks votes, or must wait for another server to generate them. `votes`
+    /// are its own saved votes. Returns `None` if it has not voted on that zone.
     pub fn result(&self, zone: &str, votes: &KeyVotes) -> Option<KeyElectionResult> {
         if let Some(generator) = self.legacy_generator() {
             return Some(KeyElectionResult::AwaitingGenerator(Arc::clone(generator)));
@@ -111,16 +114,16 @@ impl KeyElection<'_> {
         })
     }
 
-    /// Iterates over the zones for which reachable peers have voted for themselves, with those votes, lowest
-    /// peer name first.
+    /// Iterates over the reachable peers' candidacies to generate a zone's first DNSSEC keys, each as the
+    /// zone and the peer's vote for itself. The lowest peer name comes first.
     fn peer_claims(&self) -> impl Iterator<Item = (&String, &KeyVote)> {
         let current = self.peers.iter().filter(|peer| peer.is_current);
         current.flat_map(|peer| peer.votes.iter().filter(move |(_, vote)| vote.candidate == peer.name))
     }
 
-    /// Returns whether this server must keep its `vote` on who generates the keys of `zone`. A vote for a
-    /// peer lasts until that peer withdraws its claim or is removed from the fleet, however long it is
-    /// unreachable.
+    /// Returns whether this server must keep its `vote` on which nameserver generates the first DNSSEC keys
+    /// of `zone`. A vote for a peer lasts until that peer withdraws its candidacy or is removed from the
+    /// fleet, however long it is unreachable.
     fn is_binding(&self, zone: &str, vote: &KeyVote) -> bool {
         if vote.candidate != *self.name {
             let candidate = self.peers.iter().find(|peer| peer.name == vote.candidate);
@@ -134,8 +137,9 @@ impl KeyElection<'_> {
             && (self.has_majority(zone, vote) || !self.peers.iter().any(is_lower_rival))
     }
 
-    /// Returns whether more than half of the fleet has voted for `claim`, this server's own vote on `zone`.
-    /// Of two equal halves, the one with the member whose name sorts first is the majority.
+    /// Returns whether more than half of the fleet has voted for `claim`, this server's candidacy to generate
+    /// the first DNSSEC keys of `zone`. Of two equal halves, the one with the member whose name sorts first
+    /// is the majority.
     fn has_majority(&self, zone: &str, claim: &KeyVote) -> bool {
         let has_voted = |peer: &ElectionPeer| self.has_voted_for(peer, zone, claim);
         let (vote_count, member_count) =
@@ -144,8 +148,9 @@ impl KeyElection<'_> {
             || 2 * vote_count == member_count && self.first_peer().is_none_or(has_voted)
     }
 
-    /// Returns whether `peer` has voted for `claim`, this server's own vote on `zone`. A reachable peer on a
-    /// release without elections counts as voting for the member whose name sorts first.
+    /// Returns whether `peer` has voted for `claim`, this server's candidacy to generate the first DNSSEC
+    /// keys of `zone`. A reachable peer on a release without elections counts as voting for the fleet member
+    /// whose name sorts first.
     fn has_voted_for(&self, peer: &ElectionPeer, zone: &str, claim: &KeyVote) -> bool {
         if peer.supports_voting {
             peer.votes.get(zone) == Some(claim)
@@ -154,13 +159,15 @@ impl KeyElection<'_> {
         }
     }
 
-    /// Returns the fleet member whose name sorts first, or `None` if that is this server.
+    /// Returns the peer whose name sorts first among all nameservers of the fleet, or `None` if this server's
+    /// name does. That member breaks ties in the election of who generates DNSSEC keys.
     fn first_peer(&self) -> Option<&ElectionPeer> {
         self.peers.first().filter(|peer| peer.name < *self.name)
     }
 
-    /// Returns the peer that may generate keys without an election, because its name sorts first and it may
-    /// run an earlier release.
+    /// Returns the fleet peer that may generate a zone's first DNSSEC keys without being elected, if any.
+    /// That is the member whose name sorts first, if it may be running an earlier release that has no
+    /// elections.
     fn legacy_generator(&self) -> Option<&Arc<str>> {
         self.first_peer().filter(|peer| !peer.supports_voting).map(|peer| &peer.name)
     }

@@ -81,8 +81,9 @@ pub fn sign_and_split_value(
     parts.iter().enumerate().map(part).collect()
 }
 
-/// Signs this server's published gossip `values` (wire forms by key) again, with consecutive version numbers
-/// from `first_stamp`. The values keep their order, and the parts of a split value keep a common number.
+/// Signs the `values` that this server has published to its fleet by gossip again, with consecutive version
+/// numbers from `first_stamp`. `values` maps each key to its signed text. The values keep their order, and
+/// the parts of a value that was split across keys keep a common number.
 pub fn restamp_values(signer: &FleetSigner, values: &mut BTreeMap<String, String>, first_stamp: u64) {
     let stamps = values.values().filter_map(|signed| Some(split_signed_value(signed)?.0));
     let stamps: BTreeSet<u64> = stamps.collect();
@@ -94,8 +95,8 @@ pub fn restamp_values(signer: &FleetSigner, values: &mut BTreeMap<String, String
     }
 }
 
-/// Splits the wire form of a gossip value into its version number, its base64 signature and the value.
-/// Returns `None` for text in another form, such as a certificate.
+/// Splits a signed value that nameservers exchange by gossip, `<hex version> <base64 signature> <value>`,
+/// into those three parts. Returns `None` for text in another form, such as a certificate.
 fn split_signed_value(signed_value: &str) -> Option<(u64, &str, &str)> {
     let (stamp, rest) = signed_value.split_once(' ')?;
     let (signature, value) = rest.split_once(' ')?;
@@ -184,9 +185,10 @@ impl FleetMember {
         &self.certificate
     }
 
-    /// Notes which run of this peer's gossip engine wrote a value under `key`; `generation` is the logical
-    /// clock at the start of that run. Returns whether it is the newest run, whose values count. Sets
-    /// [`FleetMember::clock_report`] if the run started behind a clock value that the peer has already used.
+    /// Records that this peer nameserver gossiped a value under `key` during its run `generation`, which is
+    /// its logical clock at the start of that run. Returns whether that is its newest run, whose values
+    /// count. If the run started behind a clock value that the peer has already used, sets
+    /// [`FleetMember::clock_report`] to tell it to advance its clock.
     fn track_generation(&mut self, generation: u64, key: &str) -> bool {
         let used_clock = self.generation.max(self.highest_stamp);
         // Values of ended runs are relayed too, but only a live run keeps sending heartbeats.
@@ -358,11 +360,12 @@ impl MemberTable {
         Some((key.clone(), value))
     }
 
-    /// Notes that `entry` arrived through gossip rather than by direct push. Gossip delivers a server's
-    /// values in write order, so once a heartbeat arrives that way, all earlier values have arrived too.
+    /// Tracks whether all values that a peer nameserver published earlier have arrived, given an `entry` of
+    /// that peer that came through gossip rather than by direct push. Gossip delivers a server's values in
+    /// write order, so once a heartbeat arrives that way, all earlier values have arrived too.
     ///
-    /// Discards the server's votes on who generates DNSSEC keys if its current run publishes none. It has
-    /// then been downgraded to a release without such votes, which cannot retract them.
+    /// Discards the peer's votes on who generates DNSSEC keys if its current run publishes none. It has then
+    /// been downgraded to a release without such votes, which cannot retract them.
     pub fn track_backlog(&mut self, entry: &GossipEntry) {
         let Some(member) = self.0.get_mut(&entry.owner) else { return };
         if member.generation != entry.generation {

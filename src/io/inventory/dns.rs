@@ -152,8 +152,9 @@ async fn resolve_remaining_targets(
     Ok(())
 }
 
-/// Returns an entry for each address of the SRV `targets`. The first label of a target's hostname becomes its
-/// node's name, unless it is not a valid name or another target has the same label or address.
+/// Converts the SRV `targets`, keyed by hostname, to a list of discovered node addresses, each with its port.
+/// The first label of a target's hostname becomes its node's name, unless it is not a valid name or another
+/// target has the same label or address.
 fn targets_to_entries(targets: &BTreeMap<String, SrvTarget>) -> Vec<InventoryEntry> {
     let mut entries = Vec::new();
     for (host, target) in targets {

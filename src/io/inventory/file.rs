@@ -16,7 +16,7 @@ const MAX_CONCURRENT_READS: usize = 16;
 /// Has one permit for each read that may start.
 static READ_PERMITS: Semaphore = Semaphore::const_new(MAX_CONCURRENT_READS);
 
-/// Reads the file in which an inventory lists a cluster's nodes, on a blocking thread.
+/// Reads a service discovery file, which lists a cluster's nodes, on a blocking thread.
 ///
 /// # Errors
 /// Returns a message if the file is missing, unreadable or larger than [`MAX_LIST_BYTES`].

@@ -132,7 +132,8 @@ impl SeriesFile {
     }
 }
 
-/// Encodes the parts of the time series in `store` that changed after `revision` as records of the file.
+/// Encodes the points of the traffic and health graphs that changed after `store` had the change counter
+/// value `revision`, as checksummed records for the time series file.
 fn encode_records(store: &SeriesStore, revision: u64) -> Vec<u8> {
     let mut bytes: Vec<u8> = Vec::new();
     let mut names: Option<&Arc<[Arc<str>]>> = None;

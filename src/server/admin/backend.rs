@@ -252,8 +252,9 @@ impl AdminBackend for ServerBackend {
         self.context.requests.call(|reply| PublisherRequest::PollDrill(id, reply)).await
     }
 
-    /// Returns the node health, operator overrides, manual failback state and inventory nodes that answers
-    /// are currently based on, from which commands such as `drill --live` start their predictions.
+    /// Returns the state that DNS answers are currently based on: node health, operator overrides, which
+    /// clusters await a manual failback, and the nodes from service discovery. Commands such as
+    /// `drill --live` start their predictions from it.
     async fn live_state(&self) -> Result<LiveState, AdminError> {
         self.context.requests.call(PublisherRequest::ExportLiveState).await
     }

@@ -198,7 +198,8 @@ impl NotifierSet {
         conditions
     }
 
-    /// Returns the names of the alert destinations to which a notification is being sent for the first time.
+    /// Returns the names of the alert destinations whose current notification is on its first delivery
+    /// attempt, as opposed to a retry.
     pub(crate) fn running_first_attempts(&self) -> Vec<Arc<str>> {
         let sending = self.notifiers.iter().filter(|(_, running)| running.queue.is_first_attempt_running());
         sending.map(|(name, _)| Arc::clone(name)).collect()

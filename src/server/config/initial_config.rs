@@ -134,11 +134,14 @@ pub fn load_initial_config(config_path: &Path, loader: &ConfigLoadFn) -> Result<
     }
 }
 
-/// Loads the configuration for the new process of a handover, which must fail where a reload would, because
-/// the old process keeps serving. Unlike [`load_initial_config`], this leaves the Git checkout alone.
+/// Loads the configuration for a new server process that is replacing an old one. Fails wherever a reload
+/// would, instead of falling back to an earlier configuration, because the old process keeps serving. Unlike
+/// [`load_initial_config`], this leaves the Git checkout alone.
 ///
 /// # Errors
-/// Returns the configuration's errors and failed expectations, or its unconfirmed destructive change.
+///
+/// Returns the configuration's errors and the failed tests that it declares (its expectations), or a
+/// destructive change that no operator has confirmed.
 pub(crate) fn load_without_fallback(
     config_path: &Path,
     loader: &ConfigLoadFn,

@@ -175,9 +175,9 @@ impl RemovalGuard {
     }
 }
 
-/// Returns the loopback port to which the compiled configuration `plan` sends the probes of all nodes, if
-/// every node has only documentation addresses (RFC 5737), as in the packaged example. Returns `None` if any
-/// node could serve a client, or if nodes can be added by DNS UPDATE.
+/// Detects whether the compiled configuration `plan` is still like the packaged example: every node has only
+/// documentation addresses (RFC 5737), and all probes go to one loopback port. Returns that port, or `None`
+/// if any node could serve a client or nodes can be added by DNS UPDATE.
 fn find_placeholder_port(plan: &Plan) -> Option<u16> {
     let placeholder_port = |address: &NodeAddress| {
         let is_documentation = matches!(address.ip, IpAddr::V4(ip) if ip.is_documentation());

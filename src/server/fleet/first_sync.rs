@@ -82,7 +82,8 @@ impl FirstSync {
         self.stage() == FirstSyncStage::AwaitingKeys
     }
 
-    /// Marks this new fleet member as ready, because it signs its zones with all keys that it has received.
+    /// Marks this server's first sync with its fleet of nameservers as finished, so that it no longer makes
+    /// `/readyz` fail. Call this once the server signs its zones with all DNSSEC keys that it has received.
     pub(crate) fn complete(&self) {
         self.set_stage(FirstSyncStage::Done);
     }
@@ -107,8 +108,9 @@ impl Fleet {
         unreached
     }
 
-    /// Checks whether this server, if it is new, has received its fleet's state, and records what it is still
-    /// waiting for. `unreached` is the result of [`Fleet::unreached_peers`].
+    /// Checks whether this server, if it is new to its fleet of nameservers, has received and applied their
+    /// shared state, and records what it is still waiting for. `unreached` lists the configured peer
+    /// addresses that it has no state from (see [`Fleet::unreached_peers`]).
     pub(super) fn advance_first_sync(&self, unreached: &[Arc<str>]) {
         if !matches!(self.first_sync.stage(), FirstSyncStage::AwaitingPeers(_)) {
             return;

@@ -22,8 +22,9 @@ pub(super) struct TakeoverTimer {
 }
 
 impl TakeoverTimer {
-    /// Returns whether this server must still leave a notification to a fleet peer. `status` is what the
-    /// peers report about its delivery to the alert destination with ID `notifier`.
+    /// Returns whether this server must still hold back an alert notification because another nameserver of
+    /// the fleet may deliver it. `status` is what the peers report about its delivery to the alert
+    /// destination with ID `notifier`.
     ///
     /// `attempt_seen` keeps the last time at which a peer was attempting that delivery. When the attempt
     /// fails, all waiting servers notice together, so each waits for its own `turn_delay` from that time.

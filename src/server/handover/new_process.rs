@@ -128,7 +128,8 @@ impl PredecessorProcess {
     }
 }
 
-/// Returns the user and group that a server with the settings `config` switches to, if any.
+/// Returns the Unix user, and optionally the group, that the `user` setting in `config` tells the server to
+/// drop privileges to, or `None` if it is not set.
 pub(super) fn configured_user(config: &ServerConfig) -> Option<(String, Option<String>)> {
     config.user.as_ref().map(|user| (user.value.user.clone(), user.value.group.clone()))
 }
@@ -147,8 +148,9 @@ pub(super) fn configured_listeners(config: &ServerConfig) -> Vec<(SocketAddr, Li
     udp.chain(tcp.into_iter().map(|address| (address, ListenerProtocol::Tcp))).collect()
 }
 
-/// Loads the configuration at `config_path` with `loader`, and repeats the load if the configuration changed
-/// in the meantime, because the old process may have applied that change.
+/// Loads the configuration at `config_path` with `loader`, for a new server process that is replacing an old
+/// one. Repeats the load if the configuration changed in the meantime, because the old process may have
+/// applied that change.
 fn load_stable_config(config_path: &Path, loader: &ConfigLoadFn) -> Result<InitialConfig, StartError> {
     for _ in 0..MAX_LOADS {
         let initial = load_without_fallback(config_path, loader)?;

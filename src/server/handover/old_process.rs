@@ -51,7 +51,8 @@ pub struct SuspendedServer {
 }
 
 impl Server {
-    /// Makes the server accept `steerdns replace` wherever a handover can work. The caller must then run
+    /// Makes the server accept `steerdns replace`, which hands its sockets over to a new process without
+    /// downtime, unless its supervisor or settings rule that out. The caller must then run
     /// [`Server::wait_for_successor`].
     pub fn enable_handover(&self) {
         let tracker = &self.handle.handover;
@@ -139,7 +140,7 @@ impl SuspendedServer {
 }
 
 impl SuccessorProcess {
-    /// Returns the ID of the new process.
+    /// Returns the PID of the new server process that is to replace this one.
     pub fn pid(&self) -> u32 {
         self.child.id()
     }
@@ -248,7 +249,8 @@ fn spawn_with_channel(program: &Path) -> io::Result<(Child, HandoverChannel)> {
     Ok((command.spawn()?, HandoverChannel::new(ours)))
 }
 
-/// Returns the message for the operator about a handover that failed for `reason`.
+/// Returns the message that tells the operator that the handover to a new server process failed for `reason`,
+/// and that the old process is still serving.
 fn format_failure(reason: &str) -> String {
     format!("handover failed, and the old process is still serving: {reason}")
 }

@@ -14,10 +14,11 @@ use steerdns_net::socket_pool::SocketPool;
 /// if a peer is down).
 const MAX_WARMUP_WAIT: Duration = Duration::from_secs(10);
 
-/// Starts serving `initial` on the sockets of a suspended server: its listening `sockets` and its control
-/// socket, `control_listener`. `loader` loads the configuration for each reload.
+/// Starts this process's server with the configuration `initial` during a handover from an old process, which
+/// is suspended: it only answers queries. Uses the old process's listening `sockets` and its control socket,
+/// `control_listener`. `loader` loads the configuration for each reload.
 ///
-/// Queries are left to the suspended server until the new one can answer all of them immediately, and this
+/// Queries are left to the old process until the new one can answer all of them immediately, and this
 /// function blocks until then.
 pub(super) fn start_next_to_suspended(
     initial: InitialConfig,

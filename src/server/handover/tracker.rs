@@ -82,8 +82,9 @@ impl HandoverTracker {
         self.lock().state == ReplaceState::Running
     }
 
-    /// Accepts an operator's `request` to replace this process, and returns without waiting for the handover.
-    /// If a handover cannot work here, the returned state is `Unsupported`. Fails if one is already running.
+    /// Accepts an operator's `request` to replace this server process with a new one, and returns without
+    /// waiting for that handover. If a handover cannot work here, the returned state is `Unsupported`. Fails
+    /// if one is already running.
     pub(crate) async fn request_handover(
         &self,
         request: &ReplaceRequest,
@@ -110,12 +111,14 @@ impl HandoverTracker {
         result
     }
 
-    /// Permits handovers, unless there is an `obstacle`, which says why they cannot work.
+    /// Permits handovers (replacing this server process with a new one without downtime), unless there is an
+    /// `obstacle`, which says why they cannot work.
     pub(super) fn enable(&self, obstacle: Option<&'static str>) {
         self.lock().obstacle = obstacle;
     }
 
-    /// Waits until an operator requests a handover.
+    /// Waits until an operator requests that a new server process replace this one (`steerdns replace`), and
+    /// returns that request.
     pub(super) async fn next_job(&self) -> HandoverJob {
         loop {
             let job = self.lock().job.take();
@@ -144,15 +147,16 @@ impl HandoverTracker {
         (progress.state, progress.outcome) = (state, outcome);
     }
 
-    /// Keeps a copy of the control socket's `listener` for a later handover, which fails if that is not
-    /// possible.
+    /// Keeps a duplicate of the control socket's `listener`, to pass to a new server process that replaces
+    /// this one. If it cannot be duplicated, that later handover fails.
     pub(crate) fn keep_control_listener(&self, listener: BorrowedFd<'_>) {
         if let Ok(copy) = listener.try_clone_to_owned() {
             let _ = self.control_listener.set(copy);
         }
     }
 
-    /// Returns a new descriptor for the control socket's listener.
+    /// Duplicates the descriptor of the control socket's listener, to pass it to the new server process that
+    /// replaces this one. Fails if the control socket is not open.
     pub(super) fn clone_control_listener(&self) -> io::Result<OwnedFd> {
         let listener = self.control_listener.get();
         listener

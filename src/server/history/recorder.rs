@@ -208,8 +208,8 @@ impl HistoryRecorder {
         }
     }
 
-    /// Reads how many answers have sent clients to each cluster, from which traffic moves between clusters
-    /// get their share of queries. Also writes the query rate to the history when that is due.
+    /// Samples how many DNS answers have sent clients to each cluster, so that the history log can say what
+    /// share of queries a later failover moved. Also writes the query rate to that log when it is due.
     fn count_answers(&mut self, now: Instant) {
         if self.last_count.is_some_and(|last| now < last + MIN_COUNT_INTERVAL) {
             return;

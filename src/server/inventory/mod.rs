@@ -82,15 +82,16 @@ impl RefreshTasks {
     }
 }
 
-/// Fetches the lists of nodes from the clusters' external inventories until shutdown, and starts again after
-/// a panic.
+/// Keeps fetching the clusters' node lists from their external inventories (service discovery by file, HTTP
+/// or DNS) until shutdown, and starts again after a panic.
 pub(crate) async fn supervise_inventories(context: ServerContext) {
     let shutdown = context.shutdown.clone();
     restart_on_panic("inventory", || follow_configuration(context.clone()), shutdown).await;
 }
 
-/// Runs one task for each cluster that has an external inventory in the active configuration, until shutdown.
-/// Panics if one of those tasks does.
+/// Runs one task that periodically fetches the node list for each cluster with an external inventory (service
+/// discovery source), and adjusts the tasks after each reload, until shutdown. Panics if one of those tasks
+/// does.
 async fn follow_configuration(context: ServerContext) {
     let mut shutdown = context.shutdown.clone();
     let mut refresh = RefreshTasks::default();

@@ -139,8 +139,9 @@ fn count_reserved_files(config: &ServerConfig) -> usize {
     BASE_RESERVE + plain + xdp + encrypted + admin + fleet
 }
 
-/// Divides `total` between two users that want `first` and `second`. The first can claim `first_share`, and
-/// the second the rest. Either gets more if the other wants less, and neither gets more than it wants.
+/// Divides a budget of `total` file descriptors between two uses that request `first` and `second`, and
+/// returns what each gets. The first is guaranteed `first_share`, and the second the rest. Either gets more
+/// if the other requests less, and neither gets more than it requests.
 fn divide(total: usize, first_share: usize, first: usize, second: usize) -> (usize, usize) {
     let first = first.min(first_share.max(total.saturating_sub(second)));
     (first, second.min(total - first))

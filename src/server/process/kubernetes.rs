@@ -23,8 +23,9 @@ pub(crate) fn restore_key_permissions(state_dir: &Path) {
     }
 }
 
-/// Logs a warning whenever this server, a Kubernetes pod without a fleet, starts to use a feature whose state
-/// the other pods would need. Runs until the task is dropped.
+/// Logs a warning whenever this server, a Kubernetes pod that does not share state with the other pods as a
+/// fleet, starts to use a feature that needs shared state: DNSSEC, dynamic updates or operator overrides.
+/// Runs until the task is dropped.
 pub(crate) async fn warn_about_unshared_state(snapshot_cell: Arc<SnapshotCell>) {
     let (mut tick, mut reported) = (tokio::time::interval(CHECK_INTERVAL), Vec::new());
     loop {
@@ -41,7 +42,8 @@ pub(crate) async fn warn_about_unshared_state(snapshot_cell: Arc<SnapshotCell>) 
     }
 }
 
-/// Describes each kind of state in the served `snapshot` that pods share only if they form a fleet.
+/// Returns a warning for each feature in use in `snapshot` (DNSSEC, dynamic updates, operator overrides) that
+/// misbehaves across several Kubernetes pods unless they share state as a fleet.
 fn find_unshared_state(snapshot: &Snapshot) -> Vec<&'static str> {
     let problems = [
         (

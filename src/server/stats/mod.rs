@@ -492,7 +492,8 @@ impl ServerStats {
         SegmentMismatches::new(snapshot, &windows)
     }
 
-    /// Returns the record of closed listeners, missing addresses and settings that wait for a restart.
+    /// Returns the record of problems with the listening sockets: listeners that could not be opened, listen
+    /// addresses that the machine does not have, and changed settings that need a restart.
     pub(crate) fn listeners(&self) -> &ListenerStats {
         &self.listeners
     }

@@ -56,8 +56,8 @@ impl ReadinessState {
         *lock_ignore_poison(&self.first_sync_cause) = cause;
     }
 
-    /// Lets `/readyz` succeed before the first health checks have finished, because in a handover the old
-    /// process answers until then.
+    /// Lets `/readyz` succeed before the first health checks have finished. Use this when taking over from an
+    /// old server process, which answers queries until then.
     pub(crate) fn ignore_warmup(&self) {
         self.is_warmup_ignored.store(true, Ordering::Relaxed);
     }

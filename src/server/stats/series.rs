@@ -12,15 +12,16 @@ use steerdns_core::observability::series::store::SeriesStore;
 use steerdns_core::observability::shares::ClusterShares;
 
 impl ServerStats {
-    /// Continues the time series that an earlier process recorded in `store`. Returns the sampler to pass to
-    /// [`ServerStats::sample_series`].
+    /// Continues the traffic and health time series that an earlier server process recorded in `store`.
+    /// Returns the sampler to pass to [`ServerStats::sample_series`].
     pub(crate) fn resume_series(&self, store: SeriesStore) -> SeriesSampler {
         *lock_ignore_poison(&self.series) = store;
         SeriesSampler::new(self.started)
     }
 
     /// Adds the queries and probes since the previous call, and the node health in `snapshot`, to the time
-    /// series, and updates the clusters' shares of traffic. `now` and `unix_time` must be the same moment.
+    /// series behind the dashboard's graphs, and updates the clusters' shares of traffic. `now` and
+    /// `unix_time` must be the same moment.
     pub(crate) fn sample_series(
         &self,
         sampler: &mut SeriesSampler,
@@ -33,7 +34,8 @@ impl ServerStats {
         self.alerts.set_cluster_shares(sampler.take_sample(&self.series, snapshot, reading, now, unix_time));
     }
 
-    /// Returns a cheap copy of the recorded time series.
+    /// Returns a cheap copy of the recorded time series of traffic and node health, which the dashboard's
+    /// graphs show.
     pub(crate) fn series(&self) -> SeriesStore {
         lock_ignore_poison(&self.series).clone()
     }

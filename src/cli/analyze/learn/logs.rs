@@ -185,7 +185,7 @@ impl<'i> AccessLogReader<'i> {
 }
 
 impl LogScanner<'_> {
-    /// Reads the samples from an access log, which may be compressed with gzip.
+    /// Reads the round-trip time samples from an access log, which may be compressed with gzip.
     fn scan_file(&mut self, file: impl Read) -> io::Result<()> {
         let mut reader = BufReader::with_capacity(BUFFER_BYTES, file);
         match ArchiveFormat::detect(reader.fill_buf()?) {
@@ -196,7 +196,8 @@ impl LogScanner<'_> {
         }
     }
 
-    /// Detects what an uncompressed access log contains, and reads its samples.
+    /// Reads the round-trip time samples from an uncompressed access log, after detecting whether it has one
+    /// record per line or MediaMTX's lists of SRT connections. Fails for an archive or another binary file.
     fn scan_text(&mut self, text: &mut impl BufRead) -> io::Result<()> {
         let mut buffer = Vec::new();
         let head_result = text.by_ref().take(HEAD_BYTES).read_to_end(&mut buffer);
@@ -224,7 +225,8 @@ impl LogScanner<'_> {
         self.scan_lines(&mut head.chain(text))
     }
 
-    /// Reads the samples from an access log with one record per line.
+    /// Reads the round-trip time samples from an access log with one record per line, and counts the lines
+    /// that it skips.
     fn scan_lines(&mut self, text: &mut impl BufRead) -> io::Result<()> {
         let (mut line, mut line_number, mut is_continued) = (Vec::new(), 0_u64, false);
         while text.by_ref().take(MAX_LINE_BYTES as u64).read_until(b'\n', &mut line)? > 0 {

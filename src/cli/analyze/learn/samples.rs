@@ -139,8 +139,9 @@ impl<'a> LogSampleSink<'a> {
         warnings
     }
 
-    /// Returns the cluster that took a sample: the one in `CLUSTER=FILE`, or else the one that the log line
-    /// names. Counts the line as skipped and returns `None` if the cluster is missing or unknown.
+    /// Returns the cluster that measured a round-trip time `sample`: the one in the `CLUSTER=FILE`
+    /// command-line argument, or else the one that the log line names. Counts the line as skipped and returns
+    /// `None` if the cluster is missing or unknown.
     fn assign_cluster(&mut self, sample: &RttLogSample<'_>) -> Option<ClusterId> {
         let Some(name) = sample.cluster.as_deref() else {
             if self.argument_cluster.is_none() {
@@ -167,8 +168,9 @@ impl<'a> LogSampleSink<'a> {
         }
     }
 
-    /// Collects the samples that were held back for their unusual round-trip times, unless most of their
-    /// cluster's samples in this log are like them.
+    /// Adds the samples that were buffered for their implausible round-trip times to the collected samples.
+    /// If most of a cluster's samples in this access log are equally implausible, which suggests a wrong
+    /// unit, counts them as skipped instead.
     fn release_held_samples(&mut self) {
         self.checker.release_samples(|released| match released {
             Ok(sample) => collect_sample(self.collector, sample),
@@ -178,7 +180,8 @@ impl<'a> LogSampleSink<'a> {
     }
 }
 
-/// Adds a validated round-trip time sample to the input of the RTT table.
+/// Adds a validated round-trip time sample to `collector`, from which `steerdns learn` builds its table of
+/// latencies between client networks and clusters.
 fn collect_sample(collector: &mut SampleCollector, sample: AssignedSample) {
     collector.add_sample(sample.address, sample.cluster, sample.rtt_micros as u32, sample.unix_time);
 }

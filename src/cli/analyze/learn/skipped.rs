@@ -85,8 +85,9 @@ impl SkipCounts {
         self.by_log.values().sum()
     }
 
-    /// Formats the number of skipped items, each called `noun`, and the `reason`. Indented lines follow with
-    /// the logs that have the most, an example and the hint. `paths` holds each log's path.
+    /// Formats a message such as "skipped 3 lines" followed by `reason`, where `noun` names what was skipped.
+    /// Indented lines follow with the access logs that had the most, an example and the `hint`. `paths` holds
+    /// each log's path.
     fn format(&self, noun: &str, (reason, hint): (String, Option<String>), paths: &[String]) -> String {
         let mut logs: Vec<(&usize, &u64)> = self.by_log.iter().collect();
         logs.sort_by_key(|(_, count)| Reverse(**count));
@@ -115,7 +116,8 @@ impl SkippedLines {
         self.by_reason.entry(reason).or_default().count(log, describe);
     }
 
-    /// Counts a line of the log with this index that was skipped because the cluster `name` is unknown.
+    /// Counts an access log line that was skipped because it names the unknown cluster `name`. `log` is the
+    /// index of the log file among those being read.
     pub(super) fn count_unknown_cluster(&mut self, name: &str, log: usize) {
         if let Some(counts) = self.by_unknown_cluster.get_mut(name) {
             counts.count(log, || None);

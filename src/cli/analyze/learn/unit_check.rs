@@ -67,7 +67,8 @@ pub(super) struct UnitChecker {
 }
 
 impl RttMagnitude {
-    /// Classifies a round-trip time in microseconds.
+    /// Classifies a round-trip time in microseconds as implausibly low (under 1 ms), usual, or implausibly
+    /// high (over 1 s) for a client on the internet.
     fn from_micros(micros: f64) -> RttMagnitude {
         if micros < LOW_MICROS {
             RttMagnitude::Low
@@ -80,7 +81,8 @@ impl RttMagnitude {
 }
 
 impl RttDistribution {
-    /// Returns whether most samples, and most client networks, have round-trip times of this magnitude.
+    /// Returns whether most samples, and most client networks, have round-trip times of this `magnitude`
+    /// (implausibly low, usual or implausibly high).
     fn is_mostly(&self, magnitude: RttMagnitude) -> bool {
         let networks = |magnitude: RttMagnitude| self.networks[magnitude as usize].count_ones();
         self.samples[magnitude as usize] * 2 > self.samples.iter().sum::<u64>()
@@ -94,7 +96,8 @@ impl UnitChecker {
         UnitChecker { clusters: vec![RttDistribution::default(); cluster_count], held: Vec::new() }
     }
 
-    /// Counts a sample whose round-trip time was read in `unit`, and returns the magnitude of that time.
+    /// Adds an access log sample, whose round-trip time was read in `unit`, to its cluster's statistics for
+    /// detecting a wrong unit. Returns whether the time is implausibly low, usual or implausibly high.
     pub(super) fn count_sample(&mut self, sample: &AssignedSample, unit: RttUnit) -> RttMagnitude {
         let magnitude = RttMagnitude::from_micros(sample.rtt_micros);
         let network = match sample.address.to_canonical() {
@@ -111,15 +114,17 @@ impl UnitChecker {
         magnitude
     }
 
-    /// Holds back a sample with an unusual round-trip time. Returns whether the limit of held samples has
-    /// been reached, so that they must be released.
+    /// Buffers an access log sample whose round-trip time is implausibly low or high, until it is clear
+    /// whether the log uses another unit of time. Returns whether the buffer is full, so that the caller must
+    /// call `release_samples`.
     pub(super) fn hold_sample(&mut self, sample: AssignedSample) -> bool {
         self.held.push(sample);
         self.held.len() >= HELD_SAMPLES_MAX
     }
 
-    /// Passes each held sample to `on_sample` if it is an exception among its cluster's round-trip times.
-    /// Otherwise, discards it and passes its magnitude as the error.
+    /// Empties the buffer of samples with implausible round-trip times. Passes each one to `on_sample` as
+    /// `Ok` if it is a mere outlier in its cluster. If most of the cluster's samples are like it, which
+    /// suggests a wrong unit, discards it and passes whether it was too low or too high as `Err`.
     pub(super) fn release_samples(
         &mut self,
         mut on_sample: impl FnMut(Result<AssignedSample, RttMagnitude>),
@@ -136,7 +141,8 @@ impl UnitChecker {
         }
     }
 
-    /// Returns the clusters whose round-trip times were mostly too low or too high, with the likely unit.
+    /// Returns the clusters whose round-trip times in this access log were mostly implausibly low or high,
+    /// each with the unit of time that the log probably uses.
     pub(super) fn find_mismatches(&self) -> impl Iterator<Item = UnitMismatch> {
         (0..).map(ClusterId).zip(&self.clusters).filter_map(|(cluster, distribution)| {
             let mut unusual = [RttMagnitude::Low, RttMagnitude::High].into_iter();

@@ -153,8 +153,8 @@ pub(super) fn load_zones(
     (directory, zones)
 }
 
-/// Consumes the settings in `scope`, a named.conf `options`, `view` or `zone` statement, that turn off a
-/// feature which is also off in steerdns, such as `recursion no`.
+/// Marks the settings in `scope`, a named.conf `options`, `view` or `zone` statement, as imported if they
+/// turn off a feature that is also off in steerdns, such as `recursion no`. They then cause no warning.
 fn consume_disabled_features(scope: &BindStatement) {
     let settings = OPTIONAL_FEATURES.iter().filter_map(|keyword| scope.find_child(keyword));
     settings

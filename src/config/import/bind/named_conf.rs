@@ -44,7 +44,8 @@ impl BindStatement {
         self.block.iter().for_each(BindStatement::consume);
     }
 
-    /// Consumes the first statement in the block that starts with `keyword`, and returns its first argument.
+    /// Returns the first argument of the first statement in this named.conf block that starts with `keyword`,
+    /// and marks that statement as imported so that it causes no warning.
     pub(super) fn read_child(&self, keyword: &str) -> Option<&str> {
         let child = self.find_child(keyword)?;
         child.consume();
@@ -52,8 +53,9 @@ impl BindStatement {
     }
 }
 
-/// Converts named.conf `statements` into a table for the ledger of unread settings, with their keywords as the
-/// keys. Consuming a statement also consumes its entry. `span` is the table's location.
+/// Converts named.conf `statements` into a generic table keyed by their keywords, which the import uses to
+/// warn about settings that it never read. Marking a statement as read also marks its entry. `span` is the
+/// table's location.
 pub(super) fn build_ledger_table(statements: &[BindStatement], span: &SourceSpan) -> SourceValue {
     let entries = statements.iter().map(|statement| SourceEntry {
         key: statement.arg(0).to_ascii_lowercase(),

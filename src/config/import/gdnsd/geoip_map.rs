@@ -228,8 +228,8 @@ impl GeoMapRuleBuilder<'_> {
         self.rules.push(rule);
     }
 
-    /// Returns the datacenter names in `list`, an entry of a gdnsd geoip map. Names that the map does not
-    /// define stay unread, and are therefore reported.
+    /// Returns the datacenter names in `list`, an entry of a gdnsd geoip map. Omits names that the map does
+    /// not define, and leaves them unread so that the import warns about them.
     fn read_datacenter_list<'v>(&self, list: &'v SourceValue) -> Vec<&'v str> {
         let defined = self.map.get("datacenters").map(SourceValue::string_elements).unwrap_or_default();
         let known = list

@@ -278,11 +278,11 @@ fn parse_hostname(text: &str) -> Option<Name> {
     Name::parse(text, Some(&Name::root())).ok().filter(|_| is_hostname)
 }
 
-/// Returns the table that sets the parameter `key` for a gdnsd resource: the first of its `parts` (the sections
-/// for each address family) that does, or else the first of the enclosing `scopes`.
+/// Returns the table that sets the parameter `key` for a gdnsd resource: the first of its `parts` (the
+/// sections for each address family) that does, or else the first of the enclosing `scopes`.
 ///
-/// One value applies to both families. A different value in the other part stays unread, and is therefore
-/// reported.
+/// One value applies to both families. A different value in the other part is left unread, so that the import
+/// warns about it.
 fn find_parameter_scope<'v>(
     key: &str,
     parts: &[&'v SourceValue],

@@ -128,8 +128,9 @@ impl OctoDnsConfig<'_> {
         Ok(OctoDnsZoneFiles { files, targets })
     }
 
-    /// Consumes the definitions of the providers that no zone was read from, so that they are not reported.
-    /// These are the accounts that octoDNS publishes to, or sources that already have a warning.
+    /// Marks the definitions of the octoDNS providers that no zone was read from as handled, so that the
+    /// import does not warn about them. These are the accounts that octoDNS publishes to, or sources that
+    /// already have a warning.
     pub(super) fn consume_unused_providers(&self) {
         let providers = self.root.get("providers").map(SourceValue::entries).unwrap_or_default();
         let is_unused = |entry: &&SourceEntry| entry.value.get("class").is_some_and(|class| !class.is_read());

@@ -133,8 +133,9 @@ pub(super) fn warn_unknown_values(state: &TerraformState, diagnostics: &mut Vec<
     }
 }
 
-/// Accounts for all resources in `state` after their conversion. Warns once for each type of unsupported or
-/// unused DNS resources, and registers the others with the `ledger`, which reports their unread attributes.
+/// Ensures that no Terraform resource in `state` is dropped silently; call it after converting them. Warns
+/// once for each type of unsupported or unused DNS resources, and registers the others with `ledger`, which
+/// later warns about the attributes that the importer never read.
 pub(super) fn account_for_resources(
     state: &TerraformState,
     ledger: &ImportLedger,

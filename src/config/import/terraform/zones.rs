@@ -305,9 +305,9 @@ fn collect_definitions(state: &TerraformState) -> Vec<ZoneDefinition<'_>> {
     unique
 }
 
-/// Returns the indexes of the zones among `definitions` that the `reference` of the Terraform `records` can
-/// mean. If a plan does not know the reference yet, these are all zones of the provider, unless the records'
-/// names are outside all of them.
+/// Returns the indexes of the zones among `definitions` that the Terraform `records` may belong to, given
+/// `reference`, the zone ID or name that they specify. If a Terraform plan does not know that value yet,
+/// these are all zones of the same DNS provider, unless the records' names are outside all of them.
 fn find_candidates(
     reference: &ZoneReference,
     records: &[&TerraformResource],
@@ -325,8 +325,9 @@ fn find_candidates(
     if names.is_empty() || names.iter().any(is_enclosed) { candidates } else { Vec::new() }
 }
 
-/// Returns the one of `candidates`, which are indexes of `definitions`, whose zone contains a Terraform
-/// `record`. Returns `None` if the record's name does not decide it, or if it could be public or private.
+/// Chooses the zone that a Terraform DNS `record` belongs to among `candidates`, which are indexes of
+/// `definitions`, preferring the closest enclosing zone. Returns `None` if the record's name does not decide
+/// it, or if it fits both a public and a private zone.
 fn choose_candidate(
     record: &TerraformResource,
     candidates: &[usize],
@@ -385,8 +386,9 @@ fn infer_zones<'s>(
     zones.map(|(origin, records)| UndefinedZone { reference: reference.clone(), origin, records }).collect()
 }
 
-/// Skips the records of a `zone` that no input file defines, because the files define a different zone with
-/// the same name. Returns the warning about it.
+/// Leaves the Terraform records of `zone` out of the import, and returns the warning about that. Use this if
+/// no input file defines their zone but one defines a different zone with the same DNS name, so that theirs
+/// may be a private one.
 fn skip_foreign_records(zone: &UndefinedZone<'_>) -> Diagnostic {
     zone.records.iter().for_each(|record| record.value.consume());
     let message = format!(

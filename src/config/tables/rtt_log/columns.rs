@@ -168,8 +168,9 @@ impl ColumnSelection {
         is_selected || is_in(ADDRESS_NAMES, name) || is_in(RTT_NAMES, split_unit(name).0)
     }
 
-    /// Returns the index among the columns `names` that the operator selected for `field`. Returns `None` if
-    /// there is no selection, and `Some(None)` if the field is ignored.
+    /// Returns the index among an access log's column `names` of the column that the operator selected for
+    /// `field`, such as the client address. Returns `None` if there is no selection, and `Some(None)` if the
+    /// field is ignored. A selection by number does not apply if the `source` of the names is a JSON object.
     fn find_index(
         &self,
         field: LogField,
@@ -212,7 +213,8 @@ impl ColumnResolver {
         indexes
     }
 
-    /// Returns the log column names that were resolved last.
+    /// Returns the access log column names in which this resolver last looked for the client address, the
+    /// round-trip time and the other fields.
     pub(super) fn names(&self) -> &[String] {
         &self.names
     }
@@ -305,7 +307,9 @@ pub(super) fn is_non_rtt_name(name: &str) -> bool {
     }
 }
 
-/// Returns the indexes of the `normalized` column names that are in the first of `groups` with any match.
+/// Finds the access log columns with a well-known name for a field. Each of `groups` is a space-separated
+/// list of such names, in order of precedence. Returns the indexes of the `normalized` column names that are
+/// in the first group with any match.
 fn find_named(normalized: &[String], groups: NameGroups) -> Vec<usize> {
     let mut matches = groups.iter().map(|group| {
         (0..normalized.len()).filter(|index| is_in_group(group, &normalized[*index])).collect::<Vec<_>>()

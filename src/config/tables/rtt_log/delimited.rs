@@ -64,7 +64,8 @@ impl LogHeader {
         Some(LogHeader::from_names(&names, None, options, resolver))
     }
 
-    /// Creates the header of a log whose columns are called `names`.
+    /// Creates the header of an access log whose columns are called `names` and are delimited by `separator`.
+    /// Uses `resolver` and `options` to find the columns of the client address and the round-trip time.
     fn from_names(
         names: &[Cow<'_, str>],
         separator: Option<u8>,
@@ -78,13 +79,14 @@ impl LogHeader {
         LogHeader { separator, column_count: names.len(), columns, is_exclusive }
     }
 
-    /// Returns whether the header identifies both the client address and the round-trip time.
+    /// Returns whether this access log header identifies the columns of both the client address and the
+    /// round-trip time.
     pub(super) fn is_complete(&self) -> bool {
         self.columns.is_ok()
     }
 
-    /// Returns whether the rows below the header must not be tried in another format, which would read a
-    /// wrong column as the round-trip time.
+    /// Returns whether the lines below this access log header must be parsed only by its columns. Falling
+    /// back to the default line format would then read a wrong column as the round-trip time.
     pub(super) fn is_exclusive(&self) -> bool {
         self.is_exclusive
     }

@@ -20,7 +20,8 @@ pub(super) fn parse_object(line: &str) -> Option<JsonLogObject> {
     serde_json::from_str(&line[line.find('{')?..]).ok()
 }
 
-/// Returns the text in `object` that may be another program's log line, and whether it certainly is one.
+/// Returns the access log line that a log shipper may have wrapped in the JSON `object`. The flag is true for
+/// a key that always holds such a line, such as `log`, and false for a generic one, such as `message`.
 pub(super) fn find_wrapped_line(object: &JsonLogObject) -> Option<(&str, bool)> {
     let find = |keys: [&str; 3]| keys.into_iter().find_map(|key| object.get(key).and_then(Value::as_str));
     find(WRAPPER_KEYS).map(|line| (line, true)).or_else(|| find(MESSAGE_KEYS).map(|line| (line, false)))

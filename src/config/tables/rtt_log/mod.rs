@@ -124,7 +124,9 @@ impl<'o> LogLineParser<'o> {
         self.resolver.names().iter().map(String::as_str).filter(|name| !name.is_empty())
     }
 
-    /// Parses a log line that was inside `wrappers` JSON objects. Returns `None` if it holds no data.
+    /// Parses a round-trip time sample from an access log line in any supported format. `wrappers` is the
+    /// number of JSON objects, such as those of a log shipper, that the line was extracted from, and limits
+    /// the recursion. Returns `None` for a header, a comment or an empty line.
     fn parse_unwrapped<'t>(
         &mut self,
         line: &'t str,
@@ -187,8 +189,9 @@ impl<'o> LogLineParser<'o> {
         parsed.map_err(|error| first_error.unwrap_or(error))
     }
 
-    /// Reads a sample from the keys of a JSON object, or from the log line that the object wraps.
-    /// `wrappers` is the number of objects around this one.
+    /// Reads a round-trip time sample from the keys of a JSON log `object`, or from the access log line that
+    /// a log shipper has wrapped in it. `wrappers` is the number of objects around this one. Returns `None`
+    /// if the wrapped line is a header, a comment or empty.
     fn parse_json(
         &mut self,
         object: &json::JsonLogObject,

@@ -71,8 +71,10 @@ pub fn parse_srt_connections(
     Ok(())
 }
 
-/// Parses the text from the start of one JSON object to the start of the next: a connection, the start of a
-/// list of connections, or an error. Returns whether a list is open afterward.
+/// Parses one `part` of MediaMTX's JSON lists of SRT connections, and passes each round-trip time sample or
+/// error to `on_item`. A part runs from the start of one JSON object to the start of the next, and is a
+/// connection, the start of a list, or an error response. `is_list_open` says whether the part starts inside
+/// a list, and the result whether it ends inside one.
 fn parse_part(part: &[u8], is_list_open: bool, on_item: &mut impl FnMut(SrtListItem<'_>)) -> bool {
     let mut entries = serde_json::Deserializer::from_slice(part).into_iter::<SrtConnectionEntry>();
     let rest = match entries.next() {

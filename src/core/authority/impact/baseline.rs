@@ -230,12 +230,12 @@ impl<'s> ImpactBaseline<'s> {
         self.compute_cluster_demand(snapshot).iter().map(|demand| demand * load_per_demand).collect()
     }
 
-    /// Moves `counts`, the numbers of answers by cluster key that this baseline was built from, along with
-    /// their clients to the clusters that serve those clients in `current`, a snapshot of the same
-    /// configuration.
+    /// Redistributes `counts`, the numbers of answers by cluster name that this model of client traffic was
+    /// built from, to the clusters that serve the same clients in `current`, another serving state of the
+    /// same configuration.
     ///
-    /// The counts cover a past period, so a cluster that is down now may still have the count of clients
-    /// that have failed over. A cluster without clients in the baseline, such as a standby, keeps its count.
+    /// The counts cover a past period, so a cluster that is down now may still have the count of clients that
+    /// have failed over. A cluster without clients in the model, such as a standby, keeps its count.
     pub fn reassign_answer_counts(
         &self,
         counts: &BTreeMap<Arc<str>, u64>,

@@ -132,8 +132,8 @@ impl ClientGroup {
         ServiceView { snapshot, route: &self.route, nodes: self.nodes.as_deref() }
     }
 
-    /// Returns, for each cluster that is the first choice of some of these clients, their share of the
-    /// address space.
+    /// Returns, for each cluster, the share of the client address space that has it as the first choice for
+    /// this group of services. Clusters without nodes for these services do not count as a choice.
     pub(crate) fn home_shares(&self, snapshot: &Snapshot) -> BTreeMap<ClusterId, f64> {
         let service = self.view(snapshot);
         let policy_map = &snapshot.plan.maps[usize::from(self.route.map)].policy_map;

@@ -154,9 +154,9 @@ fn healthy_cluster(assignment: ClientAssignment) -> Option<ClusterId> {
     assignment.cluster().filter(|_| matches!(assignment, ClientAssignment::Healthy(_)))
 }
 
-/// Converts the demand for each pair of old and new cluster into the shares of clients that move between the
-/// serving states `before` and `after`. Of the clients that keep their cluster, those move that correspond to
-/// the weight of the nodes that it loses or gains.
+/// Converts `totals`, the client traffic for each pair of old and new cluster, into the shares of clients
+/// that move between the serving states `before` and `after`. Clients that keep their cluster count as moving
+/// between its nodes, in proportion to the node weight that the cluster loses or gains.
 fn collect_moves(totals: &TotalsByClusters, before: &Snapshot, after: &Snapshot) -> Vec<EstimatedMove> {
     let mut demand_by_source: BTreeMap<Option<ClusterId>, f64> = BTreeMap::new();
     for ((from, _), entry) in totals {

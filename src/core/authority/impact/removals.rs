@@ -144,9 +144,10 @@ impl RemovalBaseline {
         baseline
     }
 
-    /// Returns this summary of the old configuration without the addresses that can be removed safely,
-    /// because operators have drained them or forced them down according to `rotation`. That applies to each
-    /// cluster that keeps at least half of its other addresses in the new configuration `plan`.
+    /// Returns this summary of what the old configuration serves, which a reload is checked against for
+    /// destructive removals, without the addresses that are safe to remove because operators have drained
+    /// them or forced them down according to `rotation`. That applies to each cluster that keeps at least
+    /// half of its other addresses in the new configuration `plan`.
     pub fn without_drained_nodes(&self, plan: &Plan, rotation: &RotationState) -> RemovalBaseline {
         let mut baseline = self.clone();
         for cluster in &plan.inventory.clusters {
@@ -265,9 +266,9 @@ impl RemovalBaseline {
         RemovalReport { services, destructive }
     }
 
-    /// Returns a message for each cluster that stays in use but would lose nodes from its inventory, because
-    /// the new configuration removes its `inventory` key or narrows its `networks`. `self` summarizes the old
-    /// configuration, and `next` the new one.
+    /// Returns a message for each cluster that stays in use but would lose nodes that it discovered from an
+    /// external inventory, because the new configuration removes its `inventory` key or narrows the
+    /// `networks` that such nodes may be in. `self` summarizes the old configuration, and `next` the new one.
     fn describe_inventory_removals(&self, next: &RemovalBaseline) -> Vec<String> {
         let parse = |networks: &BTreeSet<String>| -> Vec<Prefix> {
             networks.iter().filter_map(|network| Prefix::parse(network)).collect()

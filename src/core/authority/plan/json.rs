@@ -188,8 +188,8 @@ fn client_match_to_json(from: &ClientMatch) -> Value {
     keys.into()
 }
 
-/// Serializes a cluster's `inventory` settings. Omits the URL or path, which may contain a secret or differ
-/// between the nameservers of a fleet.
+/// Serializes the settings with which a cluster fetches its node list from an external inventory. Omits the
+/// URL or path, which may contain a secret or differ between the nameservers of a fleet.
 fn discovery_to_json(discovery: &NodeDiscovery) -> Value {
     json!({
         "source": discovery.source.keyword(),

@@ -59,7 +59,8 @@ pub struct MembershipEvent {
 }
 
 impl MembershipEvent {
-    /// Creates the event for the final removal of `removed` inventory nodes from the cluster named `cluster`.
+    /// Creates the event that reports the final removal of `removed` nodes, which had been discovered from an
+    /// external inventory, from the cluster named `cluster`.
     pub(super) fn for_removal(cluster: &str, removed: usize) -> MembershipEvent {
         MembershipEvent { cluster: cluster.into(), added: 0, draining: 0, retained: 0, removed }
     }

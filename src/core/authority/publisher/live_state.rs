@@ -88,8 +88,8 @@ pub struct OmittedState {
 }
 
 impl Publisher {
-    /// Returns the node health, operator overrides, manual failback state and inventory nodes that answers
-    /// are currently based on, for predictions in another process.
+    /// Returns the node health, operator overrides, manual failback state and dynamically discovered nodes
+    /// that answers are currently based on, so that another process can simulate changes from that state.
     pub fn export_live_state(&self, now: Instant) -> LiveState {
         let overrides = self.overrides.active_overrides().map(|entry| LiveOverride {
             target: entry.target.to_string(),
@@ -128,10 +128,11 @@ impl Publisher {
         }
     }
 
-    /// Creates a publisher for simulations that starts from `state`, the health and overrides of a running
-    /// server. The compiled configuration `plan` must already have that server's inventory nodes.
+    /// Creates a publisher (the owner of the mutable serving state) for simulations. It starts from `state`,
+    /// the health and overrides of a running server. The compiled configuration `plan` must already have the
+    /// nodes that this server discovered from external inventories.
     ///
-    /// Addresses that the server does not probe are assumed to be up. Also returns the keys of their
+    /// Addresses that the server does not probe are assumed to be up. Also returns the names of their
     /// clusters.
     pub fn from_live_state(
         plan: Arc<Plan>,

@@ -25,19 +25,22 @@ pub(super) struct PublisherMemberships {
 }
 
 impl Publisher {
-    /// Returns the nodes that each cluster has from its inventory. A server stores them for its next start.
+    /// Returns the nodes that were discovered from external inventories, by cluster name. A server stores
+    /// them for its next start.
     pub fn memberships(&self) -> &Memberships {
         &self.memberships.clusters
     }
 
-    /// Returns whether cluster `id` has an inventory whose list this server has neither fetched nor stored.
+    /// Returns whether cluster `id` gets its nodes from an external inventory, but this server has neither
+    /// fetched a node list yet nor stored one in an earlier run.
     pub(super) fn is_awaiting_first_list(&self, id: ClusterId) -> bool {
         let cluster = self.plan.inventory.cluster(id);
         cluster.discovery.is_some() && !self.memberships.clusters.contains_key(&*cluster.key)
     }
 
-    /// Updates the nodes of the cluster named `key` to a new `list` from its inventory. Does nothing if that
-    /// cluster has no inventory, because a reload may have removed it since the list was fetched.
+    /// Updates the nodes of the cluster named `key` to a `list` that was just fetched from its external
+    /// inventory. Does nothing if that cluster has no `inventory` setting, because a reload may have removed
+    /// it since the list was fetched.
     pub(super) fn apply_node_list(&mut self, key: &Arc<str>, list: &NodeList, now: Instant) {
         let pending_plan = self.pending_reload.as_ref().map(|pending| &pending.plan);
         if !has_inventory(&self.plan, key) && !pending_plan.is_some_and(|plan| has_inventory(plan, key)) {
@@ -60,8 +63,9 @@ impl Publisher {
         self.sync_inventory_nodes(now);
     }
 
-    /// Removes the nodes that have left their inventory's list and whose drain has ended or whose health checks
-    /// have failed. The fleet's votes must have been counted.
+    /// Removes the nodes that their cluster's external inventory no longer lists, once their drain period has
+    /// ended or their health checks have failed. Call this after counting the health votes of the other
+    /// nameservers.
     pub(super) fn remove_departed_nodes(&mut self, now: Instant) {
         let plan = Arc::clone(&self.plan);
         let previous_deadlines = std::mem::take(&mut self.memberships.drain_deadlines);
@@ -96,7 +100,8 @@ impl Publisher {
         }
     }
 
-    /// Discards the stored nodes of clusters that have no inventory in the active configuration.
+    /// Discards the discovered nodes of the clusters that no longer get their nodes from an external
+    /// inventory in the active configuration, and queues an event for each such cluster.
     pub(super) fn prune_memberships(&mut self) {
         let (plan, events) = (&self.plan, &mut self.changes.memberships);
         self.memberships.clusters.retain(|key, membership: &mut ClusterMembership| {
@@ -109,8 +114,8 @@ impl Publisher {
         });
     }
 
-    /// Updates the nodes of the active configuration, and of a pending reload, to the current memberships. If
-    /// they changed, also updates the set of addresses to probe.
+    /// Applies the latest node lists from external inventories to the active configuration, and to that of a
+    /// pending reload. If the nodes changed, also updates the set of addresses to probe.
     fn sync_inventory_nodes(&mut self, now: Instant) {
         if let Some(pending) = &mut self.pending_reload {
             pending.plan = pending.plan.with_served_memberships(&self.memberships.clusters);
@@ -127,9 +132,10 @@ impl Publisher {
         self.needs_publish = true;
     }
 
-    /// Returns whether `departed`, a node that has left the inventory of cluster `id`, can be removed before any
-    /// drain ends: all of its health checks have failed, or nothing probes it. Failures do not count during a
-    /// drill, while an operator forces the node up, or while this server suspects its own network.
+    /// Returns whether `departed`, a node that the external inventory of cluster `id` no longer lists, can be
+    /// removed without waiting for its drain period: all of its health checks have failed, or nothing probes
+    /// it. Failures do not count during a failover drill, while an operator forces the node up, or while this
+    /// server suspects a fault in its own network.
     fn is_gone(&self, id: ClusterId, departed: &ListedNode) -> bool {
         let cluster = self.plan.inventory.cluster(id);
         let position =
@@ -156,7 +162,8 @@ impl Publisher {
     }
 }
 
-/// Returns whether the compiled configuration `plan` has a cluster named `key` that sets `inventory`.
+/// Returns whether the compiled configuration `plan` has a cluster named `key` that gets its nodes from an
+/// external source (the `inventory` setting).
 fn has_inventory(plan: &Plan, key: &str) -> bool {
     plan.inventory.clusters.iter().any(|cluster| *cluster.key == *key && cluster.discovery.is_some())
 }

@@ -178,8 +178,8 @@ impl Publisher {
     }
 
     /// Creates the publisher, which owns the mutable serving state, from what the server stored before it
-    /// restarted: the DNS UPDATE writes in `journal`, the nodes from inventories in `memberships`, and the
-    /// health states in `saved`.
+    /// restarted: the DNS UPDATE writes in `journal`, the nodes discovered from external inventories in
+    /// `memberships`, and the health states in `saved`.
     pub fn with_stored_state(
         plan: &Arc<Plan>,
         journal: &RecordJournal,

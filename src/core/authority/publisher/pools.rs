@@ -167,8 +167,9 @@ impl PoolMembers {
         members
     }
 
-    /// Returns these addresses of a cluster with those from an inventory taken out of rotation if they have
-    /// never passed their health check. Bit n of `never_up` is set if the nth address has not.
+    /// Returns this set of a cluster's addresses with those of booting nodes taken out of rotation: the ones
+    /// that were discovered from an external inventory and have never passed their health check. Bit n of
+    /// `never_up` is set if the nth address has never passed.
     fn without_starting(&self, never_up: u128) -> Cow<'_, PoolMembers> {
         let starting = never_up & self.discovered;
         if starting == 0 {

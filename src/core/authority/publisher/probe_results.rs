@@ -56,8 +56,9 @@ impl Publisher {
         self.changes.deferred_failures.extend(report.deferred_failures);
     }
 
-    /// Marks the health status `changes` that concern nodes from an inventory that were still booting. Call
-    /// this before applying the changes.
+    /// Sets `was_starting` on the health status `changes` that concern newly discovered nodes that were still
+    /// booting, so that they are shown as `starting` rather than `down`. Call this before applying the
+    /// changes.
     fn mark_starting_nodes(&self, changes: &mut [VerdictChange]) {
         let pending = self.pending_reload.as_ref().map(|pending| &pending.health);
         let mut started = HashSet::new();

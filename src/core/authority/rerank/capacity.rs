@@ -66,8 +66,10 @@ impl CapacityTracker {
         clusters
     }
 
-    /// Combines the availability of the `nodes` of `cluster`, weighted by node weight. `previous` is the part
-    /// of a fixed `capacity` that the last call attributed to the nodes that have been up.
+    /// Computes the capacity of `cluster` and the fraction of it that is available, from the availability of
+    /// its `nodes`, weighted by node weight. If the cluster has a fixed `capacity`, `previous` is how much of
+    /// it the last call attributed to the nodes that had finished booting; they keep that much when new nodes
+    /// are added.
     fn combine_nodes(
         &mut self,
         cluster: &Cluster,

@@ -222,17 +222,19 @@ impl Snapshot {
         Snapshot::all_up_except(plan, |_, _| 0)
     }
 
-    /// Returns a snapshot of this one's configuration and nodes in which every node is up, like
-    /// [`Snapshot::all_up`], but without the nodes from an inventory that are still booting.
+    /// Returns a copy of this snapshot (the state that queries are answered from) in which every node is up,
+    /// like [`Snapshot::all_up`], except that newly discovered nodes that are still booting stay out of
+    /// rotation.
     pub fn with_started_nodes_up(&self) -> Snapshot {
         Snapshot::all_up_except(Arc::clone(&self.plan), |cluster, kind| {
             self.pools[cluster].pools[kind].starting
         })
     }
 
-    /// Creates a snapshot of the compiled configuration `plan` in which every node is up, unless a configured
-    /// override excludes it or it is booting. `find_starting` takes the indexes of a cluster and of a pool kind
-    /// (a health check and address family), and returns a mask in which bit n is set if address n is booting.
+    /// Creates a snapshot (the state that queries are answered from) of the compiled configuration `plan` in
+    /// which every node is up, unless a configured override excludes it or it is booting. `find_starting`
+    /// takes the index of a cluster and that of a combination of health check and address family, and returns
+    /// a mask in which bit n is set if the cluster's nth address is booting.
     fn all_up_except(plan: Arc<Plan>, find_starting: impl Fn(usize, usize) -> u128) -> Snapshot {
         let clusters = plan.inventory.clusters.iter().zip(&plan.assignments).zip(&plan.serve_all);
         let pools = clusters.enumerate().map(|(cluster_index, ((cluster, assignments), sets_by_kind))| {

@@ -53,8 +53,8 @@ pub struct VerdictChange {
 }
 
 impl VerdictChange {
-    /// Returns the names of the old and new health status for operators. A node from an inventory that has
-    /// never been up is `starting` rather than `down`.
+    /// Returns the names of the old and new health status for operators. A node that was discovered from an
+    /// external inventory and has never been up is `starting` rather than `down`.
     pub fn display_names(&self) -> [&'static str; 2] {
         [self.from, self.to].map(|verdict| match verdict {
             Verdict::Down if self.was_starting => "starting",

@@ -136,9 +136,9 @@ impl HealthTable {
 }
 
 impl LiveTargetHealth {
-    /// Ranks how well this entry stands in for the same address under the cluster, node and health check
-    /// names in `key`; higher is better. Like a reload, prefers an entry that is up among equally similar
-    /// ones.
+    /// Scores how well this health record from a running server matches `key`, which has the same IP address
+    /// but possibly other names. Returns whether the health check, cluster and node names match and whether
+    /// the record is up; the greatest array is the best match. As in a reload, being up only breaks ties.
     fn similarity_to(&self, key: &TargetKey) -> [bool; 4] {
         [
             self.check == key.check,

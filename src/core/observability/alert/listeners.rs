@@ -24,8 +24,8 @@ pub fn missing_address_condition(missing: &[(SocketAddr, Duration)]) -> Option<A
     Some(AlertCondition::server_wide(AlertKind::AddressMissing, sanitize_line(&summary), since))
 }
 
-/// Returns a condition if a reload has changed `settings` of steerdns.toml, such as `listen`, that take
-/// effect only after a restart. `since` is the Unix time of the first such reload.
+/// Returns an alert condition if a reload has changed `settings` of steerdns.toml, such as `listen`, that
+/// take effect only after a restart. `since` is the Unix time of the first such reload.
 pub fn pending_restart_condition(settings: &[&str], since: Duration) -> Option<AlertCondition> {
     let summary = || format!("restart required to apply changes to {}", settings.join(", "));
     (!settings.is_empty()).then(|| AlertCondition::server_wide(AlertKind::RestartRequired, summary(), since))

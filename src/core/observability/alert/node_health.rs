@@ -146,14 +146,14 @@ impl<'s> PoolEvaluation<'s> {
         self.all_members().filter(|member| !self.is_starting(member))
     }
 
-    /// Returns whether the node address `member` comes from an inventory and has never passed this health
-    /// check, so that it is assumed to be booting.
+    /// Returns whether the node address `member` was discovered from an external inventory and has never
+    /// passed this health check, so that it is assumed to be booting.
     pub(super) fn is_starting(&self, member: &PoolMember<'_>) -> bool {
         self.starting.checked_shr(member.index.into()).unwrap_or(0) & 1 == 1
     }
 
-    /// Returns whether the cluster has too few nodes only because nodes from its inventory are still booting:
-    /// all the others are available.
+    /// Returns whether the cluster has fewer than `min_nodes` nodes only because nodes that its external
+    /// inventory has added are still booting: all the others are available.
     pub(super) fn is_scaling_up(&self) -> bool {
         self.starting != 0
             && self.node_count() < usize::from(self.cluster.min_nodes)

@@ -4,10 +4,10 @@ use super::condition::{AlertCondition, AlertKind, sanitize_line};
 use crate::authority::snapshot::Snapshot;
 use crate::observability::shares::{ClusterShareBasis, ClusterShares, is_out_of_rotation};
 
-/// Extends the summary of each of the alert `conditions` about a cluster that is out of rotation in
-/// `snapshot`. Adds the cluster's earlier share of traffic from `shares`, and its queries' destinations once
-/// they are measured. Skips a cluster that still serves one address family or some services, because the
-/// share covers all of them.
+/// Adds traffic figures to the summary of each of the alert `conditions` about a cluster that is out of
+/// rotation in `snapshot`: the share of traffic that the cluster had, from `shares`, and which clusters get
+/// its queries now, once that is measured. Skips a cluster that still serves one address family or some
+/// services, because the share covers all of them.
 pub fn add_traffic_shares(conditions: &mut [AlertCondition], snapshot: &Snapshot, shares: &ClusterShares) {
     for condition in conditions {
         let is_outage = matches!(condition.identity.kind, AlertKind::ClusterDown | AlertKind::ClusterShort);

@@ -236,8 +236,9 @@ impl EvictionScope<'_> {
         EvictionEligibility::Eligible(Arc::new(request), alternative)
     }
 
-    /// Returns whether the cluster's node with index `node` comes from an inventory and has never been up for
-    /// any service that the eviction hook covers, so that it has no clients to disconnect.
+    /// Returns whether the cluster's node with index `node` was discovered from an external inventory and has
+    /// never been up for any service that the eviction hook (which disconnects a node's clients) covers. Such
+    /// a node has no clients to disconnect.
     fn is_starting(&self, node: usize) -> bool {
         self.cluster.nodes[node].origin.is_discovered()
             && self.routes.iter().all(|routes| {

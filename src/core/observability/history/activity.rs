@@ -64,8 +64,9 @@ pub enum ActivitySubject {
 }
 
 impl ActivitySubject {
-    /// Returns the subject of an event about an override of `target`, such as `sin/sin-1`. Without a valid
-    /// target, the event is about the server as a whole.
+    /// Returns which nodes an event about an operator override, such as a drain, concerns. `target` is the
+    /// override's node selector, such as `sin/sin-1`. If it is missing or invalid, the event is about the
+    /// server as a whole.
     pub fn from_override_target(target: Option<&str>) -> ActivitySubject {
         let selector = target.and_then(|target| NodeSelector::parse(target).ok());
         selector.map_or(ActivitySubject::Server, ActivitySubject::Override)
@@ -108,7 +109,8 @@ impl ActivityIndex {
         }
     }
 
-    /// Adds the next entry of the server's history log.
+    /// Updates the index of recent events, node outages and periods with data from the next entry of the
+    /// server's history log.
     fn add_entry(&mut self, HistoryEntry { ms, event }: HistoryEntry) {
         let last_ms = self.covered.back().map_or(ms, |period| period.end);
         match event {
@@ -144,7 +146,8 @@ impl ActivityIndex {
         events.filter(move |event| event.ms >= now_ms.saturating_sub(RETENTION_MS))
     }
 
-    /// Iterates over the reloads, Git commits, overrides and server starts, oldest first.
+    /// Iterates over the events that are marked on the timeline: reloads, Git commits, operator overrides and
+    /// server starts, oldest first.
     pub fn marks(&self) -> impl Iterator<Item = &ActivityEvent> {
         self.marks.iter().map(|event| &**event)
     }
@@ -172,15 +175,17 @@ impl ActivityIndex {
         period.start >= self.complete_since_ms && self.covered.iter().enumerate().rev().any(overlaps)
     }
 
-    /// Records that the log broke off at Unix time `last_ms` and continues at `ms`, after a restart or after
-    /// entries were dropped.
+    /// Records a gap in the server's history log, which broke off at `last_ms` and continues at `ms` (both
+    /// Unix milliseconds), after a restart or after entries were dropped. Ends the ongoing node outages at
+    /// the start of the gap.
     fn start_covered_period(&mut self, last_ms: u64, ms: u64) {
         self.interrupt_outages(last_ms, ms);
         push_bounded(&mut self.covered, ms..ms, MAX_COVERED_PERIODS);
     }
 
-    /// Records that the server was writing its log at Unix time `ms`. Leaves a gap if the previous entry is
-    /// much older or, because the clock was set back, much newer.
+    /// Records that the server was running and writing its history log at `ms`, in Unix milliseconds, by
+    /// extending the latest period with data. Starts a new period if the previous entry is much older or,
+    /// because the clock was set back, much newer.
     fn extend_covered_period(&mut self, ms: u64) {
         match self.covered.back_mut() {
             Some(period) if period.end.abs_diff(ms) <= MAX_SILENCE_MS => period.end = period.end.max(ms),
@@ -190,7 +195,9 @@ impl ActivityIndex {
         }
     }
 
-    /// Ends all ongoing outages at Unix time `last_ms`. Those that the log repeats continue from `resume_ms`.
+    /// Ends all ongoing node outages at `last_ms`, because the server's history log has a gap or a checkpoint
+    /// there. An outage that the log then lists again continues from `resume_ms`. Both times are in Unix
+    /// milliseconds.
     fn interrupt_outages(&mut self, last_ms: u64, resume_ms: u64) {
         let ongoing = std::mem::take(&mut self.ongoing);
         self.interrupted = ongoing.keys().cloned().collect();
@@ -200,7 +207,8 @@ impl ActivityIndex {
         }
     }
 
-    /// Stores an outage that lasted for `span`, and discards the oldest one if there are too many.
+    /// Stores a finished outage of `subject` (a cluster, node, address and health check) that lasted for
+    /// `span`, in Unix milliseconds. Discards the oldest outage if there are too many.
     fn end_outage(&mut self, subject: OutageSubject, span: Range<u64>) {
         if let Some((_, discarded)) = push_bounded(&mut self.ended, (subject, span), MAX_ENDED_OUTAGES) {
             self.complete_since_ms = self.complete_since_ms.max(discarded.end);
@@ -261,7 +269,8 @@ impl ActivityIndex {
         self.add_event(ActivityEvent { ms, kind: change.what, message, subject });
     }
 
-    /// Appends `event` to the event list, and to the timeline's marks if it is of such a kind.
+    /// Appends `event` to the bounded list of recent events. A reload, Git commit, override or server start
+    /// also goes into the list of events that are marked on the timeline.
     fn add_event(&mut self, event: ActivityEvent) {
         let event = Arc::new(event);
         if MARKED_KINDS.contains(&event.kind.as_str()) {

@@ -182,8 +182,8 @@ pub struct TrafficShiftKey {
 }
 
 impl TrafficShiftKey {
-    /// Returns whether the clients get down nodes or SERVFAIL, as opposed to being rerouted to another
-    /// cluster or address family.
+    /// Returns whether the clients that could not use their preferred cluster in this traffic shift get
+    /// unhealthy nodes or SERVFAIL, as opposed to being rerouted to another cluster or address family.
     pub(super) fn is_failure(&self) -> bool {
         !matches!(&*self.gets, "answered" | "nodata")
     }

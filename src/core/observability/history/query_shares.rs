@@ -66,9 +66,10 @@ struct NewAnswers {
 }
 
 impl QueryShareEstimator {
-    /// Learns from the answers given since the previous call. `counts` has the number of answers since
-    /// startup, by counter and by the reason for choosing the cluster. Returns the steered queries per second
-    /// as soon as there are enough to estimate shares, and then once per minute.
+    /// Updates the estimated share of queries that each cluster's own clients send, from the DNS answers
+    /// given since the previous call. `counts` has the number of answers since startup, by counter (of a
+    /// service and cluster) and by the reason for choosing the cluster. Returns the steered queries per
+    /// second as soon as there are enough to estimate shares, and then once per minute.
     pub(super) fn record_counts(
         &mut self,
         counts: HashMap<(AnswerCounterId, ChoiceReason), u64>,
@@ -101,8 +102,9 @@ impl QueryShareEstimator {
         self.take_query_rate()
     }
 
-    /// Returns the steered queries per second since the last time that it returned them, or `None` if that is
-    /// not due or there are too few queries to estimate shares.
+    /// Returns the mean rate of steered queries per second since the last report, and starts a new interval.
+    /// Returns `None` if there are too few queries to estimate traffic shares or, except for the first
+    /// report, if less than a minute has passed.
     fn take_query_rate(&mut self) -> Option<f64> {
         let (elapsed, queries) = self.unreported;
         let has_shares = self.counters.values().any(|traffic| traffic.all_queries >= MIN_QUERIES);
@@ -115,8 +117,10 @@ impl QueryShareEstimator {
         (has_shares && queries > 0).then(|| queries as f64 / elapsed.as_secs_f64())
     }
 
-    /// Records where clients go from now on. `groups` are the services in `snapshot`, and `displacements` are
-    /// those of their clients that do not get healthy nodes of their preferred cluster.
+    /// Records which clusters clients are sent to from now on, so that later answer counts are attributed to
+    /// the right clients. Each of `groups` is a set of services in `snapshot` that choose the same clusters,
+    /// and `displacements` are those of their clients that do not get healthy nodes of their preferred
+    /// cluster.
     pub(super) fn set_routing(
         &mut self,
         snapshot: &Snapshot,
@@ -153,8 +157,9 @@ impl QueryShareEstimator {
             .sum();
     }
 
-    /// Returns the share of all steered queries that the `displaced` clients of the services in `group` send,
-    /// or `None` if too few queries were counted while their preferred cluster served them.
+    /// Estimates the share of all steered queries that comes from `displaced`, clients of the services in
+    /// `group` that do not get healthy nodes of their preferred cluster. Returns `None` if too few queries
+    /// were counted while that cluster still served them.
     pub(super) fn query_share(
         &self,
         plan: &Plan,
@@ -170,8 +175,10 @@ impl QueryShareEstimator {
 }
 
 impl HomeTraffic {
-    /// Updates the clients' share of queries from the `answers` that their preferred cluster gave during
-    /// `elapsed`, in which the server received `all_queries` steered queries.
+    /// Updates the moving average of the share of all queries that comes from these clients, who use one
+    /// service and prefer the same cluster. `answers` counts the answers that pointed to that cluster during
+    /// `elapsed`, in which the server received `all_queries` steered queries. Does nothing if failover
+    /// distorts the counts too much.
     fn learn(&mut self, answers: NewAnswers, all_queries: f64, elapsed: Duration) {
         let served_fraction = if self.space > 0.0 { 1.0 - self.displaced_space / self.space } else { 1.0 };
         if served_fraction < MIN_OBSERVED_FRACTION || (self.is_destination && answers.has_last_resort) {
@@ -184,8 +191,9 @@ impl HomeTraffic {
     }
 }
 
-/// Iterates over the counters of the answers that send clients of the services in `group` to `cluster`, each
-/// with the number of the group's names that it counts.
+/// Iterates over the IDs of the statistics counters for DNS answers that point to `cluster`, for the services
+/// in `group` (services that always choose the same clusters). Names can share a counter, so each ID comes
+/// with the number of the group's names that it covers.
 fn answer_counters(
     plan: &Plan,
     group: &ClientGroup,

@@ -123,8 +123,9 @@ pub struct TrafficShift {
 }
 
 impl TrafficShift {
-    /// Returns the shift's key and the times in which its clients stayed the same, from which shares over
-    /// time are computed.
+    /// Borrows the two parts of this traffic shift from which its share of traffic over time is computed: its
+    /// key (from which cluster to which clients moved, and why) and its phases (intervals with a constant set
+    /// of affected clients).
     pub(super) fn as_phased(&self) -> PhasedShift<'_> {
         (&self.key, self.phases.as_slice())
     }

@@ -126,8 +126,9 @@ struct LoggedShiftStep {
 }
 
 impl LoggedInterval<TrafficShiftSummary> {
-    /// Divides this traffic shift into the times within `period` in which its clients stayed the same.
-    /// `server` is the index of the server that logged it.
+    /// Divides this logged traffic shift (clients that did not get healthy nodes of their preferred cluster)
+    /// into the intervals within `period` in which the set of affected clients was constant. `server` is the
+    /// index of the nameserver that logged it.
     pub(super) fn split_into_phases(&self, server: usize, period: ReportPeriod) -> Vec<ShiftPhase> {
         let TrafficShiftSummary { state, steps, countries } = &self.value;
         let first_share = steps.values().next().map_or(0.0, |first| first.share);

@@ -107,16 +107,18 @@ type ShareScope<'s> = (usize, Option<(&'s [String], usize, &'s str)>);
 type OngoingShares<'s> = BTreeMap<ShareScope<'s>, [i64; 2]>;
 
 impl TrafficImpact {
-    /// Measures the traffic that `shifts` affected: as a share of queries if the `servers` recorded that for
-    /// all of them, and otherwise as a share of address space.
+    /// Measures how much traffic `shifts` kept from healthy nodes of its preferred cluster: as a share of
+    /// queries if the nameservers recorded that for all shifts, and otherwise as a share of the client
+    /// address space. `servers` has each nameserver's weight.
     pub(super) fn measure(shifts: &[PhasedShift<'_>], servers: &[ServerQueryWeight]) -> TrafficImpact {
         TrafficImpact::measure_queries(shifts, servers)
             .unwrap_or_else(|| TrafficImpact::measure_address_space(shifts))
     }
 
-    /// Measures the share of queries that `shifts` affected, weighting each server by its query rate. Returns
-    /// `None` if a share is missing from the history of a server that counted queries, or no such server
-    /// moved the clients.
+    /// Measures, over time, the share of queries that `shifts` kept from healthy nodes of their preferred
+    /// cluster, weighting each of the nameservers in `servers` by its query rate. Returns `None` if a share
+    /// is missing from the history of a nameserver that counted queries, or if no such nameserver moved the
+    /// clients.
     pub(super) fn measure_queries(
         shifts: &[PhasedShift<'_>],
         servers: &[ServerQueryWeight],
@@ -138,8 +140,9 @@ impl TrafficImpact {
         Some(TrafficImpact::from_timeline(ClusterShareBasis::Queries, build_timeline(phases, weighted_mean)))
     }
 
-    /// Measures the share of address space that `shifts` affected. Addresses of different services cannot be
-    /// added, so each time has the share of the most affected service, record type and server.
+    /// Measures, over time, the share of the client address space that `shifts` kept from healthy nodes of
+    /// its preferred cluster. Shares of different services cannot be added, so each point in time has that of
+    /// the most affected service, record type and nameserver.
     pub(super) fn measure_address_space(shifts: &[PhasedShift<'_>]) -> TrafficImpact {
         let phases = each_phase(shifts).map(|(key, phase)| {
             let services = (key.services.as_slice(), key.other_services, key.rtype.as_str());
@@ -154,7 +157,9 @@ impl TrafficImpact {
         )
     }
 
-    /// Computes the durations, the mean and the peaks of a `timeline` of shares.
+    /// Summarizes a `timeline` of the share of traffic that did not get healthy nodes of its preferred
+    /// cluster: how long traffic was affected or failed, the mean share and the peak shares. `basis` says
+    /// whether these are shares of queries or of address space.
     fn from_timeline(basis: ClusterShareBasis, timeline: Vec<TrafficImpactPoint>) -> TrafficImpact {
         let steps = || timeline.windows(2).map(|pair| (pair[0], pair[1].at.0 - pair[0].at.0));
         let seconds_where = |predicate: &dyn Fn(&TrafficImpactPoint) -> bool| {
@@ -177,8 +182,9 @@ impl TrafficImpact {
         }
     }
 
-    /// Divides the timeline into at most `max_count` consecutive intervals: one for each change of the shares
-    /// if that is few enough, and otherwise intervals of equal length.
+    /// Divides the timeline of the affected share of traffic into at most `max_count` consecutive intervals,
+    /// each with its mean and peak shares: one for each change of the shares if that is few enough, and
+    /// otherwise intervals of equal length.
     pub(super) fn split_into_intervals(&self, max_count: usize) -> Vec<TrafficImpactInterval> {
         let bounds: Vec<u64> = match self.timeline.as_slice() {
             [first, .., last] if self.timeline.len() > max_count + 1 => {
@@ -206,14 +212,20 @@ impl TrafficImpact {
     }
 }
 
-/// Iterates over the phases of all `shifts`, each with the key of its shift.
+/// Iterates over the phases (intervals with a constant set of affected clients) of all traffic `shifts` away
+/// from a preferred cluster. Each comes with its shift's key, which says from which cluster to which the
+/// clients moved, and why.
 fn each_phase<'s>(shifts: &[PhasedShift<'s>]) -> impl Iterator<Item = (&'s TrafficShiftKey, &'s ShiftPhase)> {
     shifts.iter().flat_map(|&(key, phases)| phases.iter().map(move |phase| (key, phase)))
 }
 
-/// Adds up the shares of `phases` over time. Each phase comes with the key of its shift, the scope in which
-/// shares add up, and its share. `combine` reduces the sums of all scopes at a Unix time in milliseconds to
-/// one affected and one failed share, in multiples of [`SHARE_UNIT`].
+/// Builds the timeline of the share of traffic that was affected (did not get healthy nodes of its preferred
+/// cluster) and that failed (got unhealthy nodes or SERVFAIL). Each of `phases` is an interval of a traffic
+/// shift with its share of traffic. Simultaneous shares add up within a scope: one nameserver, and optionally
+/// certain services and a record type.
+///
+/// `combine` reduces the sums of all scopes at a Unix time in milliseconds to one affected and one failed
+/// share, in multiples of [`SHARE_UNIT`].
 fn build_timeline<'s>(
     phases: Vec<(&TrafficShiftKey, &ShiftPhase, ShareScope<'s>, f64)>,
     combine: impl Fn(&OngoingShares<'s>, u64) -> [f64; 2],
@@ -247,8 +259,8 @@ fn build_timeline<'s>(
     timeline
 }
 
-/// Returns the mean increase in latency, in ms, over the clients and the duration of `shifts`. Returns `None`
-/// if it is unknown for all of them.
+/// Returns the increase in latency, in ms, for the clients that `shifts` rerouted away from their preferred
+/// cluster, averaged over those clients and the duration. Returns `None` if it is unknown for all shifts.
 pub(super) fn mean_added_ms(shifts: &[PhasedShift<'_>]) -> Option<f64> {
     let known = each_phase(shifts).filter_map(|(_, phase)| Some((phase.added_ms?, phase.weight())));
     let (sum, total) =
@@ -256,8 +268,10 @@ pub(super) fn mean_added_ms(shifts: &[PhasedShift<'_>]) -> Option<f64> {
     (total > 0.0).then(|| sum / total)
 }
 
-/// Returns the main countries of the clients in `shifts`, largest first, each with its share of their address
-/// space over the whole duration. Ignores a server that recorded the countries of less than half of that.
+/// Returns the main countries of the clients affected by `shifts` (periods without healthy nodes of their
+/// preferred cluster), largest first. Each comes with its share of those clients' address space, averaged
+/// over the whole duration. Ignores a nameserver that recorded the countries for less than half of the
+/// traffic that it shifted.
 pub(super) fn mean_countries(shifts: &[PhasedShift<'_>]) -> Vec<(String, f64)> {
     let mut known_surplus: BTreeMap<usize, f64> = BTreeMap::new();
     for (_, phase) in each_phase(shifts) {

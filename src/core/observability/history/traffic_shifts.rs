@@ -139,10 +139,13 @@ impl TrafficShiftTracker {
         self.rebuild_audiences(snapshot);
     }
 
-    /// Records the number of steered answers since startup, by counter and by the reason for choosing the
-    /// cluster, from which later shifts get their share of queries. The new answers must have been given with
-    /// the routing of the last scan, so call this before [`TrafficShiftTracker::poll_changes`]. Returns the
-    /// steered queries per second whenever they are due to be written to the history.
+    /// Records `counts`, the number of DNS answers since startup for each service and cluster and each reason
+    /// for choosing that cluster. They determine what share of queries a later shift of traffic between
+    /// clusters affects. Returns the steered queries per second if that rate is due to be written to the
+    /// history log, and otherwise `None`.
+    ///
+    /// The new answers must have been given with the routing that [`TrafficShiftTracker::poll_changes`] last
+    /// saw, so call this before that method.
     pub fn record_answer_counts(
         &mut self,
         counts: HashMap<(AnswerCounterId, ChoiceReason), u64>,

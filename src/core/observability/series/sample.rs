@@ -77,13 +77,15 @@ impl SeriesSample {
         }
     }
 
-    /// Returns the number of answers that pointed to any cluster.
+    /// Returns how many DNS answers steered clients to a cluster during this sample's span of time, summed
+    /// over all clusters.
     pub(super) fn total_answers(&self) -> f64 {
         self.clusters.iter().map(|cluster| f64::from(cluster.answers)).sum()
     }
 
-    /// Adds the per-cluster data of `later`, which has a different list of clusters because of a reload. New
-    /// clusters are appended, up to the maximum that a configuration can have.
+    /// Adds the per-cluster traffic and health data of the sample `later` to this one, matching clusters by
+    /// name because a reload has changed their list. New clusters are appended, up to the maximum that a
+    /// configuration can have.
     fn merge_clusters_by_name(&mut self, later: &SeriesSample) {
         let mut names = self.names.to_vec();
         let indexes: HashMap<Arc<str>, usize> = names.iter().cloned().zip(0..).collect();
@@ -116,7 +118,8 @@ impl ClusterSample {
         self.health = self.health.into_iter().chain(later.health).max_by_key(badness);
     }
 
-    /// Returns whether the cluster got answers, and had nodes in rotation throughout this span of time.
+    /// Returns whether any DNS answers pointed to the cluster during this sample's span of time, and it had
+    /// nodes in rotation throughout.
     pub(super) fn was_serving(&self) -> bool {
         let is_in_rotation =
             |health: SampledClusterHealth| rank_state(health.state) < rank_state(DisplayState::Draining);
@@ -124,7 +127,8 @@ impl ClusterSample {
     }
 }
 
-/// Ranks the state of a cluster by how much it matters on a health timeline. Higher is worse.
+/// Returns the severity of a cluster's state, which decides which of several states a health timeline shows.
+/// Higher is worse.
 fn rank_state(state: DisplayState) -> u8 {
     match state {
         DisplayState::Unused => 0,

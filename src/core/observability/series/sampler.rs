@@ -46,8 +46,8 @@ impl CounterReading {
         reading
     }
 
-    /// Returns by how much each counter has increased since the reading `earlier`. Omits the clusters without
-    /// new answers from `answers`.
+    /// Returns by how much the counters of DNS answers, responses and health probes have increased since the
+    /// reading `earlier`. Omits the clusters without new answers from `answers`.
     fn increase_since(&self, earlier: &CounterReading) -> CounterReading {
         let answers = self.answers.iter().filter_map(|(cluster, now)| {
             let before = earlier.answers.get(cluster).copied().unwrap_or_default();
@@ -94,9 +94,10 @@ impl SeriesSampler {
         }
     }
 
-    /// Adds to the time series in `store` what the counters in `reading` have counted since the previous
-    /// call, and the node health in `snapshot`. Returns each cluster's current share of traffic. `now` and
-    /// `unix_time` must be the same moment. Locks `store` only briefly.
+    /// Adds a sample to the graphs' time series in `store`: the increase of the answer, response and probe
+    /// counters in `reading` since the previous call, and the node health in `snapshot`. Returns each
+    /// cluster's current share of traffic. `now` and `unix_time` must be the same moment. Locks `store` only
+    /// briefly.
     pub fn take_sample(
         &mut self,
         store: &Mutex<SeriesStore>,
@@ -134,7 +135,8 @@ impl SeriesSampler {
         });
     }
 
-    /// Combines `increase`, what the counters counted during `elapsed`, with the clusters' current health.
+    /// Builds one sample for the traffic and health graphs from the clusters' current health and `increase`,
+    /// the numbers of answers, responses and probes during `elapsed`.
     fn build_sample(&self, increase: &CounterReading, elapsed: Duration) -> SeriesSample {
         let clusters = self.names.iter().enumerate().map(|(index, name)| {
             let (probes, probe_sum) = increase.probes.get(name).copied().unwrap_or_default();

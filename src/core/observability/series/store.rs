@@ -134,8 +134,8 @@ impl SeriesStore {
         })
     }
 
-    /// Returns the fraction of all steered answers that pointed to `cluster` when it was last in rotation
-    /// before `unix_time`. Returns `None` if too few answers were recorded while it was.
+    /// Returns the fraction of all DNS answers with a cluster's addresses that pointed to `cluster`, when it
+    /// was last in rotation before `unix_time`. Returns `None` if too few answers were recorded while it was.
     pub(super) fn last_serving_share(&self, cluster: &str, unix_time: Duration) -> Option<f64> {
         SeriesRange::ALL.into_iter().find_map(|range| {
             let (mut own, mut total, mut index) = (0.0_f64, 0.0_f64, 0_usize);

@@ -131,7 +131,8 @@ impl ClusterSeries {
         }
     }
 
-    /// Sets the values at position `point` of the time axis from `sample`, which was measured over `seconds`.
+    /// Sets the cluster's answer rate, health state, node counts and probe latency at index `point` of its
+    /// time series from `sample`, which was measured over `seconds`.
     fn set_point(&mut self, point: usize, sample: &ClusterSample, seconds: f64) {
         self.answers_per_s[point] = divide_rounded(sample.answers.into(), seconds);
         self.state[point] = sample.health.map(|health| health.state);

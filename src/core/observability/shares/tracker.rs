@@ -75,9 +75,10 @@ struct OutageTraffic {
 }
 
 impl ShareTracker {
-    /// Records the `answers` given during `period`, at whose end the clusters' health was `snapshot`, and
-    /// returns the current shares. `recorded_share` looks up the share of queries that a cluster had when it
-    /// was last in rotation, for outages that began before a restart or at a time with few queries.
+    /// Records how many DNS `answers` pointed to each cluster during `period`, at whose end the clusters'
+    /// health was `snapshot`, and returns each cluster's current share of traffic. `recorded_share` looks up
+    /// the share of queries that a cluster had when it was last in rotation, for outages that began before a
+    /// restart or at a time with few queries.
     pub(crate) fn update_shares(
         &mut self,
         snapshot: &Arc<Snapshot>,
@@ -119,7 +120,9 @@ impl ShareTracker {
         self.collect_shares(&snapshot.plan, period.end)
     }
 
-    /// Returns whether the clusters' shares of address space must be computed again for `snapshot`.
+    /// Returns whether the cached estimate of how much client IP address space each cluster serves must be
+    /// computed again: there is none, the configuration has changed, or `snapshot` is a newer serving state
+    /// and the refresh interval has passed.
     fn is_address_space_stale(&self, snapshot: &Arc<Snapshot>, now: Instant) -> bool {
         self.address_source.as_ref().is_none_or(|(source, plan, computed_at)| {
             let is_due = now.saturating_duration_since(*computed_at) >= ADDRESS_REFRESH_INTERVAL;
@@ -136,8 +139,9 @@ impl ShareTracker {
         (total >= MIN_SHARE_QUERIES).then(|| own as f64 / total as f64)
     }
 
-    /// Counts the rerouted answers among the latest `answers` toward the cluster out of rotation that their
-    /// clients prefer, where that is unambiguous.
+    /// Tracks where the traffic of each cluster that is out of rotation went. `answers` has the latest DNS
+    /// answer counts by cluster. Those given to rerouted clients are attributed to the unavailable cluster
+    /// that these clients prefer, where that is unambiguous.
     fn attribute_rerouted_answers(&mut self, answers: &AnswersByCluster) {
         let moves = &self.address_space.moves;
         let destinations_of = |name: &Arc<str>| -> ClusterNames {
@@ -173,8 +177,9 @@ impl ShareTracker {
         }
     }
 
-    /// Appends the `answers` given during `period`, at whose end the clusters `in_rotation` were usable, to
-    /// the recent ones. Drops those that are no longer needed for a share of queries.
+    /// Appends the per-cluster counts of DNS `answers` during `period` to the sliding window from which
+    /// shares of traffic are computed, and drops entries that are no longer needed. `in_rotation` names the
+    /// clusters that were usable at the end of `period`.
     fn extend_window(
         &mut self,
         answers: AnswersByCluster,
@@ -203,7 +208,9 @@ impl ShareTracker {
         }
     }
 
-    /// Returns the shares of all clusters in the configuration `plan`, as of `now`.
+    /// Returns the share of traffic of each cluster in the compiled configuration `plan` as of `now`, and
+    /// where the traffic of those out of rotation went. Shares are measured in recent queries, or estimated
+    /// from the clients' IP address space if there were too few.
     fn collect_shares(&self, plan: &Plan, now: Instant) -> ClusterShares {
         let mut counts: HashMap<&str, u64> = HashMap::new();
         for (name, count) in self.window.iter().flat_map(|slice| &slice.answers) {
@@ -238,8 +245,9 @@ impl ShareTracker {
         }
     }
 
-    /// Returns the earlier share of the cluster `name`, which is out of rotation, and where its traffic went:
-    /// by queries if enough were attributed to its `outage`, and otherwise by address space.
+    /// Returns the share of traffic that the cluster `name` had before it left rotation, and which clusters
+    /// took that traffic over. The split is measured in queries if enough were attributed to its `outage`,
+    /// and otherwise estimated from the clients' IP address space.
     fn describe_failover(&self, name: &Arc<str>, outage: &OutageTraffic) -> ClusterFailover {
         let destination = |cluster: &Arc<str>, fraction: f64| FailoverDestination {
             cluster: Arc::clone(cluster),

@@ -132,8 +132,8 @@ pub struct TargetStatus {
 }
 
 impl TargetStatus {
-    /// Returns the state that operators see for this address: this nameserver's own health verdict, or
-    /// `starting` while a node from an inventory boots.
+    /// Returns the health state that operators see for this node address: the result of this nameserver's own
+    /// health checks, or `starting` while a node that service discovery has added is booting.
     pub fn display_state(&self) -> DisplayState {
         if self.is_starting { DisplayState::Starting } else { self.verdict }
     }

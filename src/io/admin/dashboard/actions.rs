@@ -16,8 +16,8 @@ use steerdns_core::observability::status::{ClusterStatus, NodeStatus, OverrideSt
 /// The path of the confirmation form.
 pub(crate) const ACTION_PATH: &str = "/action";
 
-/// Renders the controls in the page header: a label if no token may make changes, or else the button with
-/// which `actions.js` discards a remembered token.
+/// Renders the controls in the dashboard's header: a "Read-only" label if no API token may make changes, or
+/// else the "Forget token" button, with which `actions.js` discards the token that the browser remembers.
 pub(super) fn render_header_actions(data: &DashboardData) -> Markup {
     html! {
         @if data.has_operate_token {
@@ -28,12 +28,14 @@ pub(super) fn render_header_actions(data: &DashboardData) -> Markup {
     }
 }
 
-/// Renders the controls for a cluster, in its row of the cluster list and in its detail view.
+/// Renders the dashboard's Drain, Clear (remove the override) and Fail back buttons that apply to a cluster,
+/// for its row of the cluster list and for its detail view.
 pub(super) fn render_cluster_actions(data: &DashboardData, cluster: &ClusterStatus) -> Markup {
     render_target_actions(data, &cluster.cluster, cluster.effective_state(), cluster.held_back_s.is_some())
 }
 
-/// Renders the controls in a node's row of a cluster's detail view.
+/// Renders the Drain and Clear (remove the override) buttons that apply to a node, for its row in the
+/// dashboard's detail view of `cluster`.
 pub(super) fn render_node_actions(
     data: &DashboardData,
     cluster: &ClusterStatus,
@@ -42,7 +44,8 @@ pub(super) fn render_node_actions(
     render_target_actions(data, &format!("{}/{}", cluster.cluster, node.node), node.state, false)
 }
 
-/// Renders the controls in a row of the table of overrides.
+/// Renders the Clear button in a row of the dashboard's table of operator overrides (such as drains), or
+/// nothing if no token may make changes.
 pub(super) fn render_override_actions(data: &DashboardData, entry: &OverrideStatus) -> Markup {
     html! { @if data.has_operate_token { (render_link(OverrideAction::Clear, "Clear", &entry.target)) } }
 }
@@ -67,8 +70,8 @@ fn render_target_actions(
     }
 }
 
-/// Renders a link, styled as a button with the text `label`, to the form that confirms `action` for the nodes
-/// that `target` selects.
+/// Renders a link, styled as a button with the text `label`, to the form that confirms `action` (drain, or
+/// clear the override) for the nodes that `target` selects.
 fn render_link(action: OverrideAction, label: &str, target: &str) -> Markup {
     let mut query = form_urlencoded::Serializer::new(String::new());
     let query = query.append_pair("action", action.keyword()).append_pair("target", target).finish();

@@ -154,8 +154,9 @@ fn render_cluster_table(data: &DashboardData, rows: &[ClusterRow]) -> Markup {
     }
 }
 
-/// Returns the lines below a cluster's row: the nodes that the search found or else those with problems,
-/// where its traffic went, and why it has no clients although it is up.
+/// Returns the notes below a cluster's row in the dashboard's cluster list: the nodes that match the search
+/// or else those with problems, which clusters took over its traffic, and why it has no clients although it
+/// is up.
 fn collect_notes(data: &DashboardData, row: &ClusterRow) -> Vec<Markup> {
     let (cluster, params) = (row.cluster, &data.params);
     let mut notes = Vec::new();
@@ -191,8 +192,8 @@ fn render_node_summary(nodes: &[NodeRow]) -> Option<Markup> {
     (!nodes.is_empty()).then_some(summary)
 }
 
-/// Renders why a cluster has no clients of the service on the dashboard's map although its nodes are up.
-/// Returns `None` if it has clients, or if its state is explanation enough.
+/// Renders why a cluster gets no clients although its nodes are up, for the service that the dashboard's
+/// world map shows. Returns `None` if it has clients, or if it is not up, which is explanation enough.
 pub(super) fn render_unused_reason(data: &DashboardData, cluster: &ClusterStatus) -> Option<Markup> {
     let served =
         data.map.as_ref().ok()?.clusters.iter().find(|served| *served.cluster == *cluster.cluster)?;

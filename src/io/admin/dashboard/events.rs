@@ -171,8 +171,8 @@ fn group_events<'e>(
     (groups, has_more)
 }
 
-/// Returns whether two events are both health changes in the same cluster, to the same state, and with a
-/// similar cause.
+/// Returns whether two events are both health changes in the same cluster and to the same state, with causes
+/// that differ at most in their digits.
 fn is_similar_health_change(one: &ActivityEvent, other: &ActivityEvent) -> bool {
     match (&one.subject, &other.subject) {
         (

@@ -41,7 +41,8 @@ impl HealthCategory {
         (HealthCategory::Unused, "unused"),
     ];
 
-    /// Returns whether an operator should look at a cluster or node in this category.
+    /// Returns whether an operator should look at a cluster or node in this category: it is down, degraded or
+    /// overloaded.
     pub(super) fn needs_attention(self) -> bool {
         self <= HealthCategory::Overloaded
     }
@@ -94,7 +95,7 @@ impl HealthBadge {
         }
     }
 
-    /// Renders the badge as an icon followed by its label.
+    /// Renders the dashboard's health indicator for a cluster or node as an icon followed by its label.
     pub(super) fn to_markup(self) -> Markup {
         render_state(self.icon, self.label)
     }

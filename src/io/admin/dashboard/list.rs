@@ -151,7 +151,8 @@ impl OptionalColumn {
         OptionalColumn { title, class, cells }
     }
 
-    /// Returns whether the table has this column.
+    /// Returns whether this column of a dashboard table is displayed, which requires at least one nonempty
+    /// cell.
     pub(super) fn is_shown(&self) -> bool {
         !self.cells.is_empty()
     }

@@ -89,7 +89,8 @@ fn render_chart(chart: &ReportChart) -> Markup {
     }
 }
 
-/// Renders the upper part of an incident report's timeline: the affected share of traffic, with its axis.
+/// Renders the upper part of an incident report's timeline, with its axis: a plot of the share of traffic
+/// that did not get healthy nodes of its preferred cluster.
 fn render_share_plot(chart: &ReportChart) -> Markup {
     let rerouted = area_path(chart, |step| step.affected_share);
     let failed = area_path(chart, |step| step.failed_share);
@@ -108,8 +109,9 @@ fn render_share_plot(chart: &ReportChart) -> Markup {
     }
 }
 
-/// Returns the SVG path of the area under one `share` of the chart's steps, in a box 1000 wide and 100 high.
-/// The path omits the times in which the share is zero.
+/// Returns the SVG path of a filled plot of a share of traffic over an incident's timeline, in a box 1000
+/// wide and 100 high. `share` selects the value to plot from each time interval. The path omits the times in
+/// which it is zero.
 fn area_path(chart: &ReportChart, share: fn(&ReportChartStep) -> f64) -> String {
     let mut path = String::new();
     for run in chart.steps.split(|step| share(step) <= 0.0) {

@@ -59,7 +59,7 @@ pub(super) fn render_totals(data: &DashboardData) -> Markup {
     }
 }
 
-/// Renders the value of a tile, such as `10 of 12`.
+/// Renders `part` and `total` as text such as `10 of 12`, for one of the dashboard's summary tiles.
 fn render_ratio(part: usize, total: usize) -> Markup {
     html! { dd { b { (format_number(part as u64)) } " of " (format_number(total as u64)) } }
 }

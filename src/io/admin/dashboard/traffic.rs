@@ -11,8 +11,8 @@ use steerdns_core::observability::status::{ClusterStatus, ServerStatus};
 /// The reported utilization above which the load bar is highlighted.
 const HIGH_UTILIZATION: f64 = 0.95;
 
-/// Renders a cluster's share of traffic, labeled as a share of queries or of address space. For a cluster
-/// that is out of rotation, renders the share that it had before.
+/// Renders a cluster's share of traffic, labeled as a share of queries (measured) or of client IP address
+/// space (estimated). For a cluster that is out of rotation, renders the share that it had before.
 pub(super) fn render_share(cluster: &ClusterStatus) -> Markup {
     let before = cluster.failover.as_ref().map(|failover| failover.before);
     html! {
@@ -23,7 +23,8 @@ pub(super) fn render_share(cluster: &ClusterStatus) -> Markup {
     }
 }
 
-/// Returns a sentence that says what the clusters' current shares of traffic are measured from.
+/// Returns a sentence for the dashboard that says whether the clusters' shares of traffic are measured from
+/// recent queries (how many, and over what time) or estimated from the clients' IP address space.
 pub(super) fn describe_share_basis(status: &ServerStatus) -> String {
     match status.share_window {
         Some(window) => format!(
@@ -54,7 +55,8 @@ pub(super) fn render_failover(failover: &ClusterFailover, limit: usize, params: 
     }
 }
 
-/// Renders the load of a cluster or node as text, with a bar if the nodes report it.
+/// Renders the load of a cluster or node relative to its capacity as text, with a bar if the value is
+/// reported by the nodes.
 pub(super) fn render_load(utilization: ClusterUtilization) -> Markup {
     let tone = match utilization {
         _ if utilization.is_overloaded() => "excess",

@@ -173,7 +173,8 @@ async fn submit_form(
     Ok(ActionResult { action: form.action, target: form.target.clone(), outcome, is_saved })
 }
 
-/// Returns the body of the `POST /overrides` request that corresponds to `form`. The audit log records it.
+/// Converts the dashboard's `form` for draining nodes or clearing their override to the body of the
+/// equivalent `POST /overrides` request. The audit log records it.
 fn to_api_params(form: &ActionForm) -> Map<String, Value> {
     let mut params = Map::new();
     params.insert("target".into(), form.target.as_str().into());
@@ -195,7 +196,8 @@ fn parse_subject(encoded: Option<&str>) -> Result<(OverrideAction, String), ApiE
     })
 }
 
-/// Builds the page that says why the drain or clear in `form` is not possible.
+/// Builds the error page that says why the operator's request in `form`, to drain nodes or clear their
+/// override, is not possible.
 fn error_response(form: &ActionForm, error: &ApiError) -> Response {
     let title = match form.action {
         OverrideAction::Drain => "Cannot drain the nodes",
@@ -218,7 +220,8 @@ fn html_response(status: StatusCode, page: Markup) -> Response {
 }
 
 impl ActionState {
-    /// Predicts the effect of the drain or clear in `form` on a background thread.
+    /// Predicts, on a background thread, which clients would move to other clusters if the operator's request
+    /// in `form`, to drain nodes or clear their override, were applied.
     async fn predict_effect(
         &self,
         backend: SharedBackend,
@@ -234,8 +237,9 @@ impl ActionState {
         prediction.await
     }
 
-    /// Stores the result of a drain or clear, discarding the oldest one if necessary. Returns its ID, which is
-    /// based on the time so that a link from before a restart does not show another result.
+    /// Stores the outcome of a dashboard request to drain nodes or clear their override, for the result page,
+    /// discarding the oldest one if necessary. Returns its ID, which is based on the time so that a link from
+    /// before a restart does not show another result.
     fn store_result(&self, result: ActionResult) -> u64 {
         let mut results = lock_ignore_poison(&self.results);
         let now_micros = u64::try_from(unix_now().as_micros()).unwrap_or_default();
@@ -247,7 +251,8 @@ impl ActionState {
         id
     }
 
-    /// Returns the stored result of the drain or clear with this ID, unless it has been discarded.
+    /// Returns the stored outcome of a dashboard request to drain nodes or clear their override, or `None` if
+    /// `id` is unknown or the outcome has been discarded.
     fn find_result(&self, id: u64) -> Option<ActionResult> {
         let results = lock_ignore_poison(&self.results);
         results.iter().find(|(stored, _)| *stored == id).map(|(_, result)| result.clone())

@@ -88,8 +88,8 @@ impl ServerHandle {
     }
 }
 
-/// Runs the checks of a request to set or clear an override (such as a drain), and builds the snapshots before
-/// and after it, without applying it.
+/// Validates a request to set or clear an operator override (such as a drain), and builds the serving state
+/// before and after it for a preview, without applying it. `publisher` owns the current serving state.
 ///
 /// # Errors
 /// Fails if the target matches nothing, or if there are too many overrides.
@@ -123,8 +123,9 @@ pub(crate) fn simulate_change(
     })
 }
 
-/// Returns a sentence about each of the first few active or scheduled overrides that have the same target as
-/// `change`: who set it, why, and whether the change removes it.
+/// Returns a sentence about each of the first few active or scheduled operator overrides (such as drains)
+/// that have the same node selector as the proposed `change`: who set it, why, and whether the change removes
+/// it.
 fn describe_existing_overrides(publisher: &Publisher, change: &OverrideChange) -> Vec<String> {
     let overrides = publisher.overrides();
     let (active_verb, scheduled_verb) = match change {
@@ -143,8 +144,9 @@ fn describe_existing_overrides(publisher: &Publisher, change: &OverrideChange) -
         .collect()
 }
 
-/// Returns a sentence that says how many of the nodes in `target` still have an override in `after`, the state
-/// after the target's own overrides are cleared. Returns `None` if none do.
+/// Returns a sentence for the preview of clearing the operator overrides (such as drains) of `target`: how
+/// many of its nodes another override still covers in `after`, the resulting serving state. Returns `None` if
+/// there are none.
 fn describe_remaining_overrides(target: &NodeSelector, after: &Snapshot) -> Option<String> {
     let mut count = 0;
     for (cluster, pools) in after.plan.inventory.clusters.iter().zip(&after.pools) {
@@ -155,8 +157,9 @@ fn describe_remaining_overrides(target: &NodeSelector, after: &Snapshot) -> Opti
         .then(|| format!("Another override still applies to {}.", wording::format_count(count, "node")))
 }
 
-/// Returns the clients that move when the serving state `before` becomes `after`, largest share first, and
-/// what their shares are shares of. `shares` has each cluster's current share of traffic.
+/// Predicts which groups of clients are rerouted, from and to which cluster, when the serving state `before`
+/// becomes `after`. Returns them with the largest share of traffic first, and whether those shares are of
+/// queries or of IP address space. `shares` has each cluster's current share of traffic.
 fn predict_moves(
     before: &Snapshot,
     after: &Snapshot,
@@ -185,9 +188,9 @@ fn predict_moves(
     (moves, basis)
 }
 
-/// Returns the share of recent queries that each of `moves` affects. Queries are counted by cluster, not by
-/// client, so this returns `None` if only some of a cluster's clients leave it. It also does so if there were
-/// too few queries.
+/// Returns the share of recent queries that each of `moves` (a group of clients that is predicted to be
+/// rerouted) accounts for. Queries are counted by cluster, not by client, so this returns `None` if only some
+/// of a cluster's clients leave it. It also does so if there were too few queries.
 fn convert_to_query_shares(
     moves: &[EstimatedMove],
     inventory: &Inventory,
@@ -208,7 +211,8 @@ fn convert_to_query_shares(
 }
 
 /// Returns a sentence with the measured share of queries for each of the first few clusters that `target`
-/// selects. It puts a prediction by address space in perspective, because the two can differ tenfold.
+/// selects. This supplements a drain preview that is estimated from the clients' IP address space, because
+/// the two can differ tenfold.
 fn describe_query_shares(
     target: &NodeSelector,
     inventory: &Inventory,
@@ -226,8 +230,8 @@ fn describe_query_shares(
     sentences.take(MAX_LISTED_CLUSTERS).collect()
 }
 
-/// Returns whether a cluster's share of traffic was measured in queries, as opposed to estimated from address
-/// space.
+/// Returns whether a cluster's share of traffic was measured by counting queries, as opposed to estimated
+/// from how much of the clients' IP address space is routed to it.
 fn is_share_of_queries(share: &ClusterShare) -> bool {
     share.of == ClusterShareBasis::Queries
 }

@@ -37,7 +37,8 @@ impl ChartTimeRange {
             / (self.until_ms - self.since_ms) as f64
     }
 
-    /// Builds a row of bars for the visible ones of `spans`, each a start and an end. Joins bars that touch.
+    /// Builds a labeled row of the incident report's timeline chart, with a bar for each of `spans` (a start
+    /// and an end) that is within this time range. Joins bars that touch.
     fn build_lane(
         self,
         label: String,
@@ -102,7 +103,9 @@ impl ReportSectionBuilder<'_> {
         })
     }
 
-    /// Builds a row of bars for each cluster that had nodes down, in the order of their first failures.
+    /// Builds a row of the incident report's timeline chart for each cluster that had nodes down, with bars
+    /// for those times, in the order of their first failures. If there are too many clusters, the last ones
+    /// share a row.
     fn cluster_lanes(&self, range: ChartTimeRange) -> Vec<ReportChartLane> {
         let mut by_cluster: BTreeMap<&str, Vec<&NodeFailure>> = BTreeMap::new();
         for failure in &self.report.failures {

@@ -45,8 +45,9 @@ fn group_events(events: &[MergedEntry<ReportEvent>]) -> Vec<EventGroup<'_>> {
     groups
 }
 
-/// Describes the events of one table row: a single event, or the total of several changes to an inventory,
-/// such as `inventory of cluster sin: 8 nodes draining, 8 nodes removed within 25.0 s`.
+/// Returns the text for one row of the incident report's event table: a single event, or the total of several
+/// changes to a cluster's discovered nodes, such as `inventory of cluster sin: 8 nodes draining, 8 nodes
+/// removed within 25.0 s`.
 fn describe_events(group: &[&MergedEntry<ReportEvent>]) -> String {
     let (first, last) = (group[0], group[group.len() - 1]);
     let Some((subject, _)) = parse_inventory_change(&first.content).filter(|_| group.len() > 1) else {

@@ -107,7 +107,8 @@ impl ReportSectionBuilder<'_> {
         section
     }
 
-    /// Builds the table rows for `shifts`, in time order. Shifts share a row if they differ only in their
+    /// Builds the incident report's table rows for `shifts`, the periods in which clients did not get healthy
+    /// nodes of their preferred cluster, in time order. Shifts share a row if they differ only in their
     /// services, repeat within a minute, belong to one slow start, or are brief.
     fn traffic_shift_rows(&self, shifts: &[&TrafficShift], format_reason: ReasonFormatter) -> Vec<ReportRow> {
         let mut similar: BTreeMap<_, Vec<Vec<&TrafficShift>>> = BTreeMap::new();
@@ -174,8 +175,9 @@ impl ReportSectionBuilder<'_> {
     }
 }
 
-/// Merges the `groups` of shifts that overlap in time or follow each other closely. Each group starts with
-/// its earliest shift, before and after.
+/// Merges the `groups` of traffic shifts (periods in which clients did not get healthy nodes of their
+/// preferred cluster) that overlap in time or follow each other closely. The earliest shift comes first in
+/// each group, in both the input and the result.
 fn merge_adjacent_groups(mut groups: Vec<Vec<&TrafficShift>>) -> Vec<Vec<&TrafficShift>> {
     groups.sort_by_key(|group| group[0].since);
     let (mut merged, mut until_ms): (Vec<Vec<&TrafficShift>>, u64) = (Vec::new(), 0);
@@ -190,13 +192,15 @@ fn merge_adjacent_groups(mut groups: Vec<Vec<&TrafficShift>>) -> Vec<Vec<&Traffi
     merged
 }
 
-/// Returns for how many seconds of the report's period at least one of `shifts` was ongoing.
+/// Returns for how many seconds of the incident report's period at least one of `shifts` kept clients from
+/// healthy nodes of their preferred cluster. Overlapping times count once.
 fn total_duration_secs(shifts: &[&TrafficShift]) -> f64 {
     let phases: Vec<_> = shifts.iter().map(|shift| shift.as_phased()).collect();
     TrafficImpact::measure_address_space(&phases).duration_s
 }
 
-/// Says what the clients in a shift got instead of healthy nodes of their preferred cluster.
+/// Returns the incident report's text for what the clients in a traffic shift got instead of healthy nodes of
+/// their preferred cluster: another cluster's name, unhealthy nodes, NODATA or no answer.
 fn describe_destination(key: &TrafficShiftKey) -> String {
     match (&key.to, &*key.gets) {
         (Some(to), "answered") => to.clone(),
@@ -206,7 +210,8 @@ fn describe_destination(key: &TrafficShiftKey) -> String {
     }
 }
 
-/// Says why a cluster with healthy nodes did not get clients that it could have served.
+/// Returns the incident report's text on why a cluster with healthy nodes did not get the clients that prefer
+/// it: "sin was operational but …".
 fn describe_idle_cluster(idle: &IdleCluster) -> String {
     format!("{} was operational but {}", idle.cluster, describe_skip_reason(idle.why))
 }

@@ -56,7 +56,8 @@ impl ReportSectionBuilder<'_> {
         }
     }
 
-    /// Says how long it took to mark failed nodes as down.
+    /// Returns the incident report's sentence on how long it took from a node's first failed probe until it
+    /// was marked down.
     fn describe_detection(&self) -> String {
         match self.report.summary.detection_s {
             Some(seconds) => {

@@ -32,13 +32,14 @@ static CITIES_BY_NAME: LazyLock<HashMap<String, Vec<&'static DataCenterCity>>> =
     index
 });
 
-/// Matches `words` that are a city followed or preceded only by its state or country, as in `San Jose, CA`.
+/// Finds the city in the `words` of a location name that has nothing but its state or country before or after
+/// it, as in `San Jose, CA`.
 pub(super) fn match_qualified_city(words: &[String]) -> PlaceMatch {
     match_city(words, |_| false)
 }
 
-/// Matches `words` from a name such as `edge-ams-2`, which may also contain numbers, roles, directions and
-/// the names of hosting providers.
+/// Finds the city in the `words` of a name such as `edge-ams-2`, ignoring numbers, roles such as `edge`,
+/// compass directions and the names of hosting providers.
 pub(super) fn match_city_in_label(words: &[String]) -> PlaceMatch {
     match_city(words, |word| is_neutral_word(word) || is_listed(tables::CITY_COMPANION_WORDS, word))
 }
@@ -54,8 +55,9 @@ pub(super) fn is_ordinary_word(code: &str) -> bool {
     is_listed(tables::WORDLIKE_CODES, code)
 }
 
-/// Finds the cities that some of `words` name, such that each other word either describes the city or
-/// satisfies `is_ignorable`. The longest such name wins.
+/// Finds the cities whose name or airport code occurs in the `words` of a location name, such that each other
+/// word either describes the city (its state or country, for example) or satisfies `is_ignorable`. The
+/// longest such name wins.
 fn match_city(words: &[String], is_ignorable: fn(&str) -> bool) -> PlaceMatch {
     let words: Vec<String> = split_at_digits(words).into_iter().flat_map(split_country_prefix).collect();
     let mut mentioned = Vec::new();
@@ -93,8 +95,8 @@ fn split_country_prefix(word: String) -> Vec<String> {
     parts.filter(|_| !CITIES_BY_NAME.contains_key(&word)).unwrap_or_else(|| vec![word])
 }
 
-/// Returns whether `words` consist only of names of `city`, of the areas that contain it, and of words that
-/// satisfy `is_ignorable`. A name can have several words.
+/// Returns whether `words` consist only of names of `city`, names of its state, country or continent, and
+/// words that satisfy `is_ignorable`. A name can have several words.
 fn describes_city(words: &[String], city: &'static DataCenterCity, is_ignorable: fn(&str) -> bool) -> bool {
     if words.iter().all(|word| is_ignorable(word)) {
         return true;
@@ -113,7 +115,8 @@ fn describes_city(words: &[String], city: &'static DataCenterCity, is_ignorable:
     is_covered[words.len()]
 }
 
-/// Returns the names and codes of the state, country and continent of `city`, each as a single word.
+/// Returns the names and codes of the state, country and continent of `city`, each in lowercase and without
+/// spaces or accents, for matching against the words of a location name.
 fn area_names(city: &DataCenterCity) -> Vec<String> {
     let mut names = country_names(city);
     for (state, _) in tables::STATES.iter().filter(|(_, codes)| is_listed(codes, city.airport_code())) {
@@ -134,14 +137,16 @@ fn area_names(city: &DataCenterCity) -> Vec<String> {
     names
 }
 
-/// Returns the ISO code and the names of the country of `city`, each as a single word.
+/// Returns the ISO code and the names of the country of `city`, each in lowercase and without spaces or
+/// accents, for matching against the words of a location name.
 fn country_names(city: &DataCenterCity) -> Vec<String> {
     let country = city.country();
     let row = tables::COUNTRY_NAMES.split('|').find(|row| row.split(';').next() == Some(country.code()));
     row.unwrap_or(country.code()).split(';').map(to_single_word).collect()
 }
 
-/// Returns whether `word` is a number or a single letter, which tell apart the sites in one city.
+/// Returns whether `word`, a part of a location name, is a number or a single letter. Such words only
+/// distinguish data centers in one city, as in `fra-2` or `fra-b`.
 fn is_numbering(word: &str) -> bool {
     word.len() == 1 || word.bytes().all(|byte| byte.is_ascii_digit())
 }

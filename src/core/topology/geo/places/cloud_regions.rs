@@ -93,7 +93,7 @@ impl CloudProvider {
     }
 }
 
-/// Iterates over all regions: the provider, the region's name, and the airport code of its city.
+/// Iterates over all known cloud regions: the provider, the region's name, and the airport code of its city.
 pub fn all_regions() -> impl Iterator<Item = (CloudProvider, &'static str, &'static str)> {
     REGIONS.into_iter().flat_map(|(provider, regions)| {
         let entries = regions.split_whitespace().filter_map(|entry| entry.split_once(':'));
@@ -101,8 +101,9 @@ pub fn all_regions() -> impl Iterator<Item = (CloudProvider, &'static str, &'sta
     })
 }
 
-/// Returns the cities of the regions whose name is exactly `words`, with AWS's first. The last word may end
-/// in the letter of an availability zone, as in `us-east-1a`. If `provider` is set, only its regions count.
+/// Returns the cities of the cloud regions whose name is exactly `words`, with AWS's first. The last word may
+/// end in the letter of an availability zone, as in `us-east-1a`. If `provider` is set, only its regions
+/// count.
 pub(super) fn find_exact(words: &[String], provider: Option<CloudProvider>) -> Vec<&'static DataCenterCity> {
     let zone = words.join("-");
     let is_numbered = |name: &&str| name.ends_with(|c: char| c.is_ascii_digit());
@@ -118,8 +119,8 @@ pub(super) fn find_exact(words: &[String], provider: Option<CloudProvider>) -> V
     cities
 }
 
-/// Returns the cities of the numbered regions that `words` would name if hyphens and the provider did not
-/// matter: `uswest1` resembles both `us-west-1` and `us-west1`.
+/// Returns the cities of the cloud regions, with names that end in a number, that `words` would name if
+/// hyphens and the provider did not matter: `uswest1` resembles both `us-west-1` and `us-west1`.
 pub(super) fn find_similar(words: &[String]) -> Vec<&'static DataCenterCity> {
     let others = words.iter().filter(|word| CloudProvider::from_word(word).is_none());
     let joined: String = others.map(String::as_str).collect();

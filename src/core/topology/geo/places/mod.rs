@@ -51,7 +51,8 @@ impl PlaceMatch {
         }
     }
 
-    /// Returns all cities that the text may refer to.
+    /// Returns all cities that the looked-up location name may refer to: the match, the alternatives if it is
+    /// ambiguous, or the near matches if it is unknown.
     pub fn candidates(&self) -> Vec<&'static DataCenterCity> {
         match self {
             PlaceMatch::Found(city) => vec![*city],
@@ -85,8 +86,9 @@ pub fn find_provider_region(provider: CloudProvider, region: &str) -> Option<&'s
     (words.len() <= WORDS_MAX).then(|| match_region(&words, Some(provider))?.city())?
 }
 
-/// Matches `words` that contain the name of a cloud region, and returns `None` if they contain none. Only
-/// the regions of `provider` count, or else those of the provider that one of the words names.
+/// Finds the city of the cloud region, such as `us-east-1`, that the `words` of a location name contain, and
+/// returns `None` if they contain none. Only the regions of `provider` count, or else those of the provider
+/// that one of the words names.
 fn match_region(words: &[String], provider: Option<CloudProvider>) -> Option<PlaceMatch> {
     let provider = provider.or_else(|| words.iter().find_map(|word| CloudProvider::from_word(word)));
     let found = words::spans_longest_first(words.len()).find_map(|span| {

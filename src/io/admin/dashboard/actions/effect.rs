@@ -11,7 +11,8 @@ use steerdns_core::observability::status::ClusterStatus;
 /// The maximum number of moves in the table. The rest are summed up in one line.
 const MAX_LISTED_MOVES: usize = 8;
 
-/// Renders which clients a drain or a clear would move and where to, followed by its warnings and notes.
+/// Renders the dashboard's preview of draining nodes or clearing their override: which clients would move and
+/// where to, followed by any warnings and notes.
 pub(super) fn render_effect(preview: &OverridePreview) -> Markup {
     let (listed, others) = preview.moves.split_at(preview.moves.len().min(MAX_LISTED_MOVES));
     let basis = preview.share_basis.label();
@@ -57,8 +58,9 @@ pub(super) fn render_effect(preview: &OverridePreview) -> Markup {
     }
 }
 
-/// Returns a warning for each of the first few `clusters` that would take over clients in `moves` although it
-/// is already above its capacity. Skips moves with a projected load, because the table marks those.
+/// Returns a warning for each of the first few `clusters` that is already above its capacity and would take
+/// over more clients in `moves`, the predicted rerouting for a drain or its removal. Skips moves with a
+/// projected load, because the dashboard's preview table marks those.
 pub(crate) fn describe_overloaded_destinations(
     moves: &[PreviewedMove],
     clusters: &[ClusterStatus],
@@ -81,8 +83,8 @@ pub(crate) fn describe_overloaded_destinations(
     warnings.take(MAX_LISTED_MOVES).collect()
 }
 
-/// Returns one or two sentences that say how much traffic a drain or a clear would move, such as `46% of
-/// queries will move to another cluster.`
+/// Returns one or two sentences that say how much traffic would move if nodes were drained or their override
+/// cleared, such as `46% of queries will move to another cluster.`
 fn summarize_moves(preview: &OverridePreview) -> String {
     let describe = |predicate: fn(&PreviewedMove) -> bool, consequence: &str| {
         let mut matching = preview.moves.iter().filter(|moved| predicate(moved)).peekable();
@@ -101,7 +103,8 @@ fn summarize_moves(preview: &OverridePreview) -> String {
     if sentences.is_empty() { "No clients will move.".into() } else { sentences.join(" ") }
 }
 
-/// Returns the total share of traffic of `moves`, from 0 to 1.
+/// Returns the total share of traffic, from 0 to 1, of `moves`: groups of clients that are predicted to be
+/// rerouted if nodes are drained or their override is cleared.
 fn sum_shares<'m>(moves: impl Iterator<Item = &'m PreviewedMove>) -> f64 {
     moves.map(|moved| moved.share).sum()
 }

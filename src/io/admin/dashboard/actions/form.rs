@@ -101,7 +101,8 @@ pub(crate) fn render_form_page(form: &ActionForm, preview: &OverridePreview, err
     render_page(&title, content)
 }
 
-/// Renders the page that reports a drain or a clear that is now in effect.
+/// Renders the dashboard page that confirms that nodes have been drained, or that their override has been
+/// cleared.
 pub(crate) fn render_result_page(result: &ActionResult) -> Markup {
     let verb = match result.action {
         OverrideAction::Drain => "Drained",
@@ -115,7 +116,8 @@ pub(crate) fn render_result_page(result: &ActionResult) -> Markup {
     render_page(&format!("{verb} {}{caveat}", result.target), content)
 }
 
-/// Renders a page whose `message` says why a drain or a clear, or its result, is not available.
+/// Renders a dashboard page whose `message` says why draining nodes or clearing their override is not
+/// possible, or why the result of doing so is not available.
 pub(crate) fn render_notice_page(title: &str, message: &str) -> Markup {
     render_page(
         title,

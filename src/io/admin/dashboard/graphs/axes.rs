@@ -39,23 +39,26 @@ impl TimeAxis {
         TimeAxis { range, start_secs, step_secs: view.step_s as i64, steps: range.point_count() }
     }
 
-    /// Returns the Unix time in seconds at which the step with the index `step` starts.
+    /// Returns the Unix time in seconds at which a graph's time interval with the index `step` starts.
     fn secs_at(self, step: usize) -> i64 {
         self.start_secs + step as i64 * self.step_secs
     }
 
-    /// Returns the period that the steps with these indexes cover, in Unix milliseconds.
+    /// Returns the period that a range of a graph's time intervals covers, in Unix milliseconds. `steps` are
+    /// the intervals' indexes.
     pub(super) fn period_ms(self, steps: Range<usize>) -> Range<u64> {
         let ms_at = |step| self.secs_at(step).max(0) as u64 * 1000;
         ms_at(steps.start)..ms_at(steps.end)
     }
 
-    /// Returns the index of the step that contains the Unix time `ms`, or of the nearest step.
+    /// Returns the index of the graph's time interval that contains `ms`, a Unix time in milliseconds, or of
+    /// the nearest interval if it is outside the axis.
     pub(super) fn step_at(self, ms: u64) -> usize {
         (((ms / 1000) as i64 - self.start_secs) / self.step_secs).clamp(0, self.steps as i64 - 1) as usize
     }
 
-    /// Formats a position or width, measured in steps, as a percentage of the axis for an SVG attribute.
+    /// Formats a position or width, measured in steps (the equal time intervals of a graph), as a percentage
+    /// of the axis for an SVG attribute.
     pub(super) fn format_position(self, steps: f64) -> String {
         format!("{:.2}%", 100.0 * steps / self.steps as f64)
     }
@@ -84,7 +87,8 @@ impl TimeAxis {
         format_utc(secs, if self.range == SeriesRange::Hour { "%H:%M:%S" } else { "%b %-d %H:%M" })
     }
 
-    /// Formats the period that the steps with these indexes cover, such as `03:12:10 to 03:14:00`.
+    /// Formats the period that a range of a graph's time intervals covers, such as `03:12:10 to 03:14:00`.
+    /// `steps` are the intervals' indexes.
     pub(super) fn format_period(self, steps: &Range<usize>) -> String {
         let end =
             if steps.end < self.steps { self.format_time(self.secs_at(steps.end)) } else { "now".into() };

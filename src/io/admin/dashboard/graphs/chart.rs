@@ -55,12 +55,14 @@ pub(super) struct ChartLayer {
 }
 
 impl ChartLayer {
-    /// Returns the most recent value of this time series. The step in progress may not have one yet.
+    /// Returns the most recent value of this time series: that of the time interval in progress, or else that
+    /// of the one before. Returns `None` if neither has a value.
     fn latest_value(&self) -> Option<f64> {
         self.values.iter().rev().take(2).find_map(|value| *value)
     }
 
-    /// Joins the values of this time series with commas for `graphs.js`. A gap is an empty field.
+    /// Joins the values of this time series with commas, for the dashboard's script `graphs.js`. A missing
+    /// value is an empty field.
     fn join_values(&self) -> String {
         let fields = self.values.iter().map(|value| value.map(format_plain).unwrap_or_default());
         fields.collect::<Vec<_>>().join(",")
@@ -163,8 +165,9 @@ fn render_legend(layers: &[ChartLayer]) -> Markup {
     }
 }
 
-/// Divides the time axis into [`SUMMARY_PERIODS`] periods, and returns the steps of each one that has data,
-/// with the formatted average or minimum of each of the graph's time series.
+/// Computes the rows of the table that is a graph's text alternative. Divides the time axis into
+/// [`SUMMARY_PERIODS`] periods, and returns for each one with data its range of point indexes and the
+/// formatted average (for node counts, minimum) of each time series.
 fn summarize_periods(chart: &ChartSpec, axis: TimeAxis) -> Vec<(Range<usize>, Vec<String>)> {
     let summarize = |period: usize| {
         let steps = period * axis.steps / SUMMARY_PERIODS..(period + 1) * axis.steps / SUMMARY_PERIODS;
@@ -176,8 +179,8 @@ fn summarize_periods(chart: &ChartSpec, axis: TimeAxis) -> Vec<(Range<usize>, Ve
     (0..SUMMARY_PERIODS).filter_map(summarize).collect()
 }
 
-/// Returns the height at which each time series of a graph is drawn in each of `steps` steps: for a line its
-/// value, and for an area its value plus those of the areas before it.
+/// Returns the height at which each time series of a graph is drawn at each of its `steps` points in time:
+/// for a line its value, and for a stacked area its value plus those of the areas before it. `None` is a gap.
 fn stack_layers(layers: &[ChartLayer], steps: usize) -> Vec<Vec<Option<f64>>> {
     let mut totals = vec![0.0_f64; steps];
     let mut outlines = Vec::new();
@@ -195,7 +198,8 @@ fn stack_layers(layers: &[ChartLayer], steps: usize) -> Vec<Vec<Option<f64>>> {
 }
 
 /// Returns the SVG path for a time series in a plot whose upper edge has the value `top`. Each value is a
-/// horizontal segment as wide as its step, and the path breaks at every gap. An area is closed along zero.
+/// horizontal segment as wide as its time interval, and the path breaks at every gap (`None`). If `shape` is
+/// a filled area, the path is closed along zero.
 fn trace_outline(values: &[Option<f64>], top: f64, shape: ChartShape) -> String {
     let scale = |value: f64| (PLOT_HEIGHT * (1.0 - value / top)).round() as u32;
     let heights: Vec<Option<u32>> = values.iter().map(|value| value.map(scale)).collect();

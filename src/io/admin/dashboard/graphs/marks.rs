@@ -24,7 +24,8 @@ enum ChangeMarkKind {
 }
 
 impl ChangeMarkKind {
-    /// Returns the kind of mark for an event in the server's history. A new Git commit counts as a reload.
+    /// Returns which marker (reload, override or server start) the dashboard's graphs show for an event in
+    /// the server's history. A new Git commit counts as a reload.
     fn from_event(event: &ActivityEvent) -> ChangeMarkKind {
         match event.kind.as_str() {
             "start" => ChangeMarkKind::Start,
@@ -38,7 +39,8 @@ impl ChangeMarkKind {
         ["start", "reload", "override"][self as usize]
     }
 
-    /// Returns the SVG path of this kind of mark, which sits above the origin: a square, triangle or diamond.
+    /// Returns the SVG path of the symbol that marks this kind of event (reload, override or server start) on
+    /// a graph: a square, triangle or diamond above the point (0, 0).
     fn symbol(self) -> &'static str {
         ["M-3.5-8h7v7h-7z", "M-5-9h10L0 0z", "M0-11l5 5.5L0 0l-5-5.5z"][self as usize]
     }
@@ -112,9 +114,9 @@ pub(super) fn render_chart_marks(data: &DashboardData, cluster: Option<&ClusterS
     }
 }
 
-/// Renders the ticks for reloads and overrides on the health timeline of `cluster`, or of its `node`. The
-/// timeline is one SVG unit wide for each step and `height` units high. An override's tick crosses it, and a
-/// reload's tick stays above the bars.
+/// Renders the tick marks for reloads and operator overrides on the health timeline of `cluster`, or of its
+/// `node`. The timeline is one SVG unit wide for each time interval and `height` units high. An override's
+/// tick crosses it, and a reload's tick stays above the bars.
 pub(super) fn render_strip_ticks(
     data: &DashboardData,
     cluster: &ClusterStatus,

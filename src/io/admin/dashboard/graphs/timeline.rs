@@ -47,8 +47,8 @@ impl StripState {
         }
     }
 
-    /// Returns this state's label, its CSS color class, and the height of its bar on a timeline. The height
-    /// differs so that color is not the only indicator.
+    /// Returns this health state's label, its CSS color class, and the height of its bar on a dashboard
+    /// timeline. The height differs so that color is not the only indicator.
     fn appearance(self) -> (&'static str, &'static str, u32) {
         match self {
             StripState::NoData => ("no data", "graph-none", 1),
@@ -140,7 +140,8 @@ fn rank_affected_clusters(data: &DashboardData) -> Vec<&ClusterStatus> {
     affected.into_iter().map(|(_, cluster)| cluster).collect()
 }
 
-/// Returns the worst recorded state of `cluster` in each step of the period of the graphs.
+/// Returns the worst recorded health state of `cluster` in each time interval of the period that the
+/// dashboard's graphs show.
 fn cluster_states(data: &DashboardData, cluster: &ClusterStatus) -> Vec<StripState> {
     match data.recorded.find_cluster(&cluster.cluster) {
         Some(series) => convert_states(&series.state),
@@ -148,8 +149,9 @@ fn cluster_states(data: &DashboardData, cluster: &ClusterStatus) -> Vec<StripSta
     }
 }
 
-/// Converts a cluster's `recorded` state in each step to the states on its timeline. The last step is empty until
-/// its first sample, so it continues the step before; otherwise an ongoing outage would seem to have ended.
+/// Converts a cluster's `recorded` health in each time interval to the states that its dashboard timeline
+/// shows. The last interval is empty until its first sample, so it repeats the one before; otherwise an
+/// ongoing outage would seem to have ended.
 fn convert_states(recorded: &[Option<DisplayState>]) -> Vec<StripState> {
     let mut states = recorded.to_vec();
     if let [.., previous, last] = &mut states[..] {
@@ -178,8 +180,9 @@ fn combine_outages(outages: &[Range<u64>], target_count: usize) -> Vec<(Range<u6
     periods
 }
 
-/// Merges consecutive steps with the same state into the bars of a timeline. If there would be more than
-/// [`MAX_BARS`], lowers the resolution and keeps the worse state, so that no outage disappears.
+/// Merges consecutive time intervals with the same health state into the bars of a timeline, each with its
+/// range of indexes in `states`. If there would be more than [`MAX_BARS`], lowers the resolution and keeps
+/// the worse state, so that no outage disappears.
 fn merge_into_bars(states: &[StripState]) -> Vec<(Range<usize>, StripState)> {
     let mut width = 1;
     loop {
@@ -199,8 +202,9 @@ fn merge_into_bars(states: &[StripState]) -> Vec<(Range<usize>, StripState)> {
     }
 }
 
-/// Renders the health timeline of `cluster`, or of its `node`, from the state in each step. It has tooltips, a
-/// text alternative, and ticks for reloads and overrides.
+/// Renders the health timeline of `cluster`, or of its `node`, as a row of colored bars. `states` has the
+/// health in each time interval. The timeline has tooltips, a text alternative, and tick marks for reloads
+/// and operator overrides.
 fn render_strip(
     data: &DashboardData,
     cluster: &ClusterStatus,
