@@ -104,7 +104,7 @@ fn zonemd_gets_a_note_only_if_steerdns_adds_records() {
     ConfigDir::new("").write_file("zones/example.com.zone", &zone).assert_no_diagnostics();
     let (exposed, signed) = (steered_config(""), ConfigDir::new(""));
     exposed.write_file("zones/example.com.toml", "expose = { names = \"nodes\", check = \"web\" }\n");
-    signed.write_file("zones/example.com.toml", "[dnssec]\n");
+    signed.write_file("zones/example.com.toml", "[dnssec]\nsign = true\n");
     for dir in [steered_config(""), exposed, signed] {
         let (_, output) = dir.write_file("zones/example.com.zone", &zone).load_diagnostics();
         assert!(output.contains("example.com.zone:4:1: note: the ZONEMD digest"), "{output}");

@@ -12,9 +12,9 @@ mod pdns;
 mod relocated_paths;
 mod route53;
 mod route53_failover;
-mod summary;
 mod server_accounting;
 mod server_misreads;
+mod summary;
 mod terraform;
 mod unsupported;
 
@@ -161,12 +161,8 @@ fn serve_imported(imported: Result<ImportOutput, Vec<Diagnostic>>) -> (SimServer
         imported.unwrap_or_else(|errors| panic!("{}", render_diagnostics(&errors, DiagnosticFormat::Short)));
     let mut texts = MemoryFiles::default();
     files.iter().for_each(|(path, text)| texts.insert(path.to_str().unwrap(), text));
-    // The test database replaces the built-in table, so that client locations do not change with it.
-    let server = &files.iter().find(|(path, _)| path.ends_with("steerdns.toml")).unwrap().1;
-    texts.insert(
-        "steerdns.toml",
-        &server.replace("builtin = \"regions\"", "databases = [\"countries.mmdb\"]"),
-    );
+    let server = files.iter().find(|(path, _)| path.ends_with("steerdns.toml")).unwrap().0.to_str().unwrap();
+    texts.append(server, "\n[geoip]\ndatabases = [\"countries.mmdb\"]\n");
     let dump: String = files.iter().map(|(path, text)| format!("=== {}\n{text}", path.display())).collect();
     let mut sim = SimServer::start(&texts).unwrap_or_else(|errors| panic!("{errors}\n{dump}"));
     sim.bring_all_up();

@@ -179,8 +179,12 @@ fn run_guide(guide: &str) {
     }
     let guide = Path::new(env!("CARGO_MANIFEST_DIR")).join(guide);
     let mut guide = fs::read_to_string(guide).unwrap();
+    // A free port can contain one of the guide's, as 18011 does, so all of them are marked first.
     for port in GUIDE_PORTS {
-        guide = guide.replace(port, &free_port().port().to_string());
+        guide = guide.replace(port, &format!("\0{port}"));
+    }
+    for port in GUIDE_PORTS {
+        guide = guide.replace(&format!("\0{port}"), &free_port().port().to_string());
     }
     let home = tempfile::tempdir().unwrap();
     let mut shell = BashSession::start(home.path());

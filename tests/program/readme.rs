@@ -161,11 +161,16 @@ fn replay_sessions(readme: &str) {
                 assert!(command.starts_with("dig @127.0.0.1 -p 5300 "), "{command}");
                 // On a busy machine, a late probe may briefly make a node suspect.
                 let (expected, started) = (normalize_lines(expected.into_iter()), Instant::now());
-                while demo.emulate_dig(&command) != expected && started.elapsed() < TIMEOUT {}
-                assert_eq!(demo.emulate_dig(&command), expected, "{command}");
-                if let Some(real) = run_real_dig(&demo.address, &command) {
-                    assert_eq!(real, demo.emulate_dig(&command), "real dig: {command}");
-                }
+                let query = || (demo.emulate_dig(&command), run_real_dig(&demo.address, &command));
+                let (emulated, real) = loop {
+                    let (emulated, real) = query();
+                    let is_expected = emulated == expected && real.iter().all(|real| *real == expected);
+                    if is_expected || started.elapsed() >= TIMEOUT {
+                        break (emulated, real);
+                    }
+                };
+                assert_eq!(emulated, expected, "{command}");
+                assert!(real.iter().all(|real| *real == expected), "real dig: {command}: {real:?}");
             }
             ReadmeStep::Input(command) => {
                 let reply = demo.send_command(&command);

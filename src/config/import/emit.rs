@@ -91,14 +91,16 @@ pub(super) fn render_server_toml(databases: &[(PathBuf, bool)], banner: &str) ->
     };
     if databases.iter().any(|(_, exists)| *exists) {
         write!(out, "[geoip]\ndatabases = {}\n\n", paths(true)).expect("writing to a String cannot fail");
-    } else {
-        out += "# Locates clients with the built-in region table. Add a city database for higher accuracy.\n\
-                [geoip]\nbuiltin = \"regions\"\n";
-        if !databases.is_empty() {
-            out += "# The GeoIP database that the source configuration uses was not found.\n";
-            write_key_value(&mut out, "# databases", &paths(false).replace('\n', "\n# "));
-        }
-        out.push('\n');
+    } else if !databases.is_empty() {
+        let missing = paths(false).replace('\n', "\n# ");
+        write!(
+            out,
+            "# The GeoIP database that the source configuration uses was not found.\n\
+             # steerdns uses the built-in country table instead.\n\
+             # [geoip]\n\
+             # databases = {missing}\n\n"
+        )
+        .expect("writing to a String cannot fail");
     }
     out + "# Serves /metrics (Prometheus) and /status.\n[admin]\nlisten = \"127.0.0.1:9353\"\n"
 }

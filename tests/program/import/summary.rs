@@ -57,11 +57,3 @@ fn summary_stays_out_of_machine_readable_output() {
     assert!(stdout.lines().all(|line| line.starts_with('{')), "{stdout}");
     assert_contains_all(&stderr, &lines);
 }
-
-#[test]
-fn import_without_a_database_selects_the_region_table() {
-    for (format, files) in [IMPORT_CASES[0], IMPORT_CASES[4]] {
-        let server = generated_file(&import_test_data(format, files, None), "steerdns.toml");
-        assert_contains_all(&server, &["\n[geoip]\nbuiltin = \"regions\"\n"]);
-    }
-}

@@ -357,7 +357,7 @@ fn booting_node_is_shown_as_starting_and_not_counted_as_down() {
     wait_until("the dashboard shows the booting node", || {
         server.admin_get("/?cluster=sin").contains(": starting for ")
     });
-    assert!(!server.admin_get("/?cluster=sin&state=down").contains("127-0-1-2"));
+    assert!(!server.admin_get("/?cluster=sin&state=down").contains(": starting for "));
     let metrics = server.admin_get("/metrics");
     let has_health =
         |node: &str| metrics.contains(&format!("steerdns_health_up{{cluster=\"sin\",node=\"{node}\""));
