@@ -65,6 +65,7 @@ pub(super) fn import_file(
     let clauses_named = |key: &'static str| {
         root.entries().iter().filter(move |clause| clause.key == key).map(|clause| &clause.value)
     };
+    clauses_named("server").for_each(SourceValue::recognize_table);
     let patterns: Vec<&SourceValue> = clauses_named("pattern").collect();
     let server = |key: &str| clauses_named("server").filter_map(|server| server.get_str(key)).next_back();
     let directory = resolve_relative_to(config, server("zonesdir").unwrap_or_default());

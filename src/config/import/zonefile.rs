@@ -10,6 +10,7 @@ use super::emit::format_relative_name;
 use super::loader::{ImportFileLoader, resolve_relative_to};
 use super::model::{CommentReason, ImportedNode, ImportedService, ImportedZone, OriginalZoneFile};
 use super::rdata_text::format_structured_rdata;
+use crate::diagnostic::import_effect::ImportOutcome;
 use crate::diagnostic::render;
 use crate::diagnostic::{Diagnostic, Severity, SourceFile, SourceSpan, has_errors};
 use crate::read::zone_filename::ZoneGuess;
@@ -312,9 +313,14 @@ fn filter_valid_records(
             true => format!("not imported: {}", diagnostic.message),
             false => format!("zone `{}` is not imported: {}", file.origin, diagnostic.message),
         };
+        // One error can stand for many lines with the same problem.
+        let count = match diagnostic.import_effect.outcome {
+            ImportOutcome::Omitted(count) => count,
+            _ => 1,
+        };
         diagnostics.push(
             Diagnostic { severity: Severity::Warning, span, message, related: None, ..diagnostic }
-                .omitting(1),
+                .omitting(count),
         );
     }
     has_soa.then_some((records, spans))

@@ -1,6 +1,7 @@
 //! Collects the diagnostics of a zone file and its includes. Only the first ones are reported and the rest
 //! are counted, so that a file of the wrong kind does not flood the output.
 
+use crate::diagnostic::import_effect::ImportOutcome;
 use crate::diagnostic::{Diagnostic, Severity};
 
 /// The maximum number of diagnostics per severity that [`DiagnosticCollector`] reports. It only counts the
@@ -79,6 +80,9 @@ impl<'a> DiagnosticCollector<'a> {
             if let Some(diagnostic) = index.and_then(|index| self.diagnostics.get_mut(index)) {
                 let lines = if repeats == 1 { "line" } else { "lines" };
                 diagnostic.message += &format!(" (and {repeats} more {lines} like this)");
+                if diagnostic.severity == Severity::Error {
+                    diagnostic.import_effect.outcome = ImportOutcome::Omitted(repeats + 1);
+                }
             }
         }
         for (count, (severity, noun)) in self.counts.into_iter().zip(SEVERITIES).rev() {

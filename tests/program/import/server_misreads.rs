@@ -36,6 +36,21 @@ fn import_gdnsd(config: &str, resource: &str) -> ImportResult {
     import_in_memory(ImportFormat::Gdnsd, &[("config", config), ("zones/example.com", &zone)])
 }
 
+/// Imports a PowerDNS geoip file whose zone has addresses at `unknown` and `other`. `rest` continues the file.
+fn import_geoip_zone(rest: &str) -> ImportResult {
+    let zones = format!(
+        "domains:
+- domain: example.com
+  records:
+    example.com: [ soa: ns.example.net h.example.net 1 7200 3600 1209600 60, ns: ns.example.net ]
+    unknown.example.com: [ a: 192.0.2.1 ]
+    other.example.com: [ a: 192.0.2.2 ]
+{rest}
+"
+    );
+    import_in_memory(ImportFormat::Pdns, &[("geo.yaml", &zones)])
+}
+
 #[test]
 fn knot_file_patterns_need_no_quotes() {
     for (pattern, file) in [
@@ -285,4 +300,94 @@ fn nsd_uses_the_last_zone_file_and_reports_an_unknown_pattern() {
         zone:\n name: example.com\n zonefile: old\n include-pattern: p\n include-pattern: missing\n";
     let imported = import_in_memory(ImportFormat::Nsd, &[("nsd.conf", config), ("new", ZONE_HEADER)]);
     assert_eq!(messages(&imported), "`include-pattern` in `zone` is not imported");
+}
+
+#[test]
+fn powerdns_unknown_placeholder_is_reported_and_not_replaced() {
+    let imported =
+        import_geoip_zone("  services: { www.example.com: ['%zz.example.com', other.example.com] }");
+    let (sim, diagnostics) = serve_imported(imported);
+    assert_answers(&sim, &[("www.example.com", "A", CLIENT_DE, "192.0.2.2")]);
+    assert_contains_all(&diagnostics, &["unknown placeholder `%zz`"]);
+}
+
+#[test]
+fn powerdns_geoip_parts_that_cannot_be_converted_are_reported() {
+    let mapped =
+        "  services: { www.example.com: ['%mp.example.com', other.example.com] }\n  mapping_lookup_formats:";
+    for (rest, remark) in [
+        (format!("{mapped} ['%mp']"), "`mapping_lookup_formats` in `domains` is not imported"),
+        (format!("{mapped} ['%cc-%rr']"), "unknown placeholder `%rr`"),
+        ("    t.example.com: [ txt: '%lat at %hh' ]".to_owned(), "are not expanded"),
+        ("    t.example.com: [ lua: 'A \"x()\"' ]".to_owned(), "the LUA record for `t.example.com.`"),
+        (
+            "  services: { www.example.com: ['%cc.example.com', '%cc.example.net'] }".to_owned(),
+            "to `%cc.example.net` is not imported",
+        ),
+    ] {
+        assert_contains_all(&messages(&import_geoip_zone(&rest)), &[remark]);
+    }
+    assert_eq!(messages(&import_geoip_zone("    t.example.com: [ txt: '100%%cc' ]")), "");
+}
+
+#[test]
+fn bind_extra_arguments_are_reported() {
+    for (config, extra) in [
+        ("zone example.com { file db allow-query { 10/8; }; };", "`allow-query` in the `file`"),
+        ("zone example.com { type primary x; file db; };", "`x` in the `type`"),
+        ("zone example.com IN x { file db; };", "`x` in the `zone`"),
+        ("options { recursion no x; }; zone example.com { file db; };", "`x` in the `recursion`"),
+        (
+            "include empty zone example.net { file db; }; zone example.com { file db; };",
+            "`zone` in the `include`",
+        ),
+    ] {
+        let config = config.replace("; zone", ";\nzone");
+        let files = [("named.conf", config.as_str()), ("db", ZONE_HEADER), ("empty", "# empty\n")];
+        assert_eq!(
+            messages(&import_in_memory(ImportFormat::Bind, &files)),
+            format!("unexpected {extra} statement")
+        );
+    }
+}
+
+#[test]
+fn gdnsd_forced_ttl_is_reported_and_its_state_is_imported() {
+    let config = "plugins => { metafo => { resources => { r => { datacenters => [a, b],
+        dcmap => { a => 192.0.2.1, b => 192.0.2.2 } } } } }";
+    let zone = format!("{ZONE_HEADER}www DYNA metafo!r\n");
+    let files =
+        [("config", config), ("zones/example.com", zone.as_str()), ("admin_state", "metafo/r/a => DOWN/5\n")];
+    let imported = import_in_memory(ImportFormat::Gdnsd, &files);
+    assert_contains_all(&messages(&imported), &["the forced TTL of `metafo/r/a`"]);
+    assert_contains_all(&generated_file(&imported, "clusters.toml"), &["override"]);
+}
+
+#[test]
+fn gdnsd_warnings_name_each_option_and_merge_similar_map_entries() {
+    let config = "options => { max_ttl => 60 } plugins => { geoip => {
+        maps => { m => { datacenters => [a], map => { Q1 => a, Q2 => a, Q3 => a, Q4 => a } } }
+        resources => { r => { map => m, dcmap => { a => 192.0.2.1 } } } } }";
+    let imported = import_gdnsd(config, "geoip!r");
+    assert_contains_all(
+        &messages(&imported),
+        &["`max_ttl` in `options`", "`Q1` (and 3 more entries like this)"],
+    );
+    assert_eq!(imported.unwrap().summary.omitted, 5);
+}
+
+#[test]
+fn summary_counts_each_of_the_lines_that_share_a_warning() {
+    let signatures = "@ RRSIG A 8 2 60 20300101000000 20200101000000 1 example.com. AAAA\n".repeat(3);
+    let zone = format!("$ORIGIN example.com.\n{ZONE_HEADER}{signatures}");
+    let imported = import_in_memory(ImportFormat::Bind, &[("example.com.zone", &zone)]);
+    assert_eq!(imported.unwrap().summary.omitted, 3);
+}
+
+#[test]
+fn knot_access_list_hint_covers_updates() {
+    let config = "zone:\n  - domain: example.com\n    storage: .\n    acl: ddns\n";
+    let files = [("knot.conf", config), ("example.com.zone", ZONE_HEADER)];
+    let (_, diagnostics) = serve_imported(import_in_memory(ImportFormat::Knot, &files));
+    assert_contains_all(&diagnostics, &["`acl` is not imported", "docs/dynamic.md"]);
 }

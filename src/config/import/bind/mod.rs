@@ -12,7 +12,7 @@ use super::format_truncated_list;
 use super::ledger::LedgerRules;
 use super::loader::ImportFileLoader;
 use super::unsupported_settings::{self, UnsupportedSettings};
-use super::value::MAX_NESTING_DEPTH;
+use super::value::{MAX_NESTING_DEPTH, SourceValue};
 use crate::diagnostic::{Diagnostic, SourceFile, SourceSpan};
 use crate::text::wording::format_value;
 use steerdns_core::dns::wire::name::Name;
@@ -114,7 +114,9 @@ pub(super) fn load_zones(
 ) -> (PathBuf, Vec<BindZone>) {
     let (statements, directory) = named_conf::parse_named_conf(source, loader, diagnostics);
     let file_start = SourceSpan { source: source.clone(), range: 0..0 };
-    loader.ledger.track(&named_conf::build_ledger_table(&statements, &file_start), &LEDGER_RULES);
+    let table = named_conf::build_ledger_table(&statements, &file_start);
+    table.get("options").into_iter().for_each(SourceValue::recognize_table);
+    loader.ledger.track(&table, &LEDGER_RULES);
     let view = select_view(&statements, view, diagnostics);
     let options = statements.iter().find(|statement| statement.has_keyword("options"));
     [view, options].into_iter().flatten().for_each(consume_disabled_features);

@@ -9,6 +9,18 @@ use crate::import::loader::{ImportFileLoader, resolve_relative_to};
 use crate::import::value::{MAX_NESTING_DEPTH, SourceContent, SourceEntry, SourceValue};
 use crate::text::wording::format_value;
 
+/// Pairs of space-separated keywords and the maximum number of arguments of those statements. Lists the
+/// statements that can be consumed without a warning.
+const MAX_ARGUMENT_COUNTS: [(&str, usize); 3] = [
+    ("options logging controls match-clients match-destinations allow-query", 0),
+    (
+        "include acl directory type file journal in-view match-recursive-only dnssec-policy auto-dnssec \
+         recursion notify auth-nxdomain inline-signing allow-new-zones dnssec-enable ixfr-from-differences",
+        1,
+    ),
+    ("zone view", 2),
+];
+
 /// A named.conf statement, such as `zone "example.com" IN { … };`.
 pub(super) struct BindStatement {
     /// The keyword and its arguments, without quotes.
@@ -50,6 +62,23 @@ impl BindStatement {
         child.consume();
         Some(child.arg(1))
     }
+
+    /// Warns if this named.conf statement, or a setting in its `options`, `view` or `zone` block, has more
+    /// arguments than it takes. After a missing `;`, the extra arguments are the whole next statement.
+    fn warn_extra_arguments(&self, diagnostics: &mut Vec<Diagnostic>) {
+        let is_any = |keywords: &str| keywords.split_whitespace().any(|keyword| self.has_keyword(keyword));
+        let limit = MAX_ARGUMENT_COUNTS.iter().find(|(keywords, _)| is_any(keywords));
+        if let Some(extra) = limit.and_then(|&(_, count)| self.args.get(count + 1)) {
+            let message = format!("unexpected `{}` in the `{}` statement", format_value(extra), self.arg(0));
+            let hint = "the rest of the statement is not imported; check for a missing `;`";
+            diagnostics.push(Diagnostic::warning(self.span.clone(), message).with_hint(hint).omitting(1));
+        }
+        if is_any("options view zone") {
+            for setting in &self.block {
+                setting.warn_extra_arguments(diagnostics);
+            }
+        }
+    }
 }
 
 /// Converts named.conf `statements` into a table for the ledger of unread settings, with their keywords as the
@@ -81,7 +110,11 @@ pub(super) fn parse_named_conf(
         loader,
         diagnostics,
     };
-    (parser.parse_file(source, 0), parser.directory)
+    let statements = parser.parse_file(source, 0);
+    for statement in &statements {
+        statement.warn_extra_arguments(parser.diagnostics);
+    }
+    (statements, parser.directory)
 }
 
 struct NamedConfParser<'a> {
@@ -150,6 +183,7 @@ impl NamedConfParser<'_> {
                 }
             }
             if statement.has_keyword("include") {
+                statement.warn_extra_arguments(self.diagnostics);
                 statements.extend(self.parse_include(&statement, depth));
                 continue;
             }

@@ -9,6 +9,7 @@ use crate::import::model::ImportedSite;
 use crate::import::value::SourceValue;
 use crate::import::vscf;
 use crate::read::parent_directory;
+use crate::text::wording::format_value;
 
 /// The directory of `admin_state` if `state_dir` is not set and the configuration is in Debian's location.
 const DEFAULT_STATE_DIR: &str = "/var/lib/gdnsd";
@@ -60,6 +61,14 @@ impl GdnsdAdminState {
                 "UP" => Some("up"),
                 _ => None,
             };
+        for entry in states.entries().iter().filter(|entry| verdict(&entry.value).is_some()) {
+            if entry.value.peek_text().is_some_and(|state| state.contains('/')) {
+                let message = format!("the forced TTL of `{}` is not imported", format_value(&entry.key));
+                let hint =
+                    "an override in steerdns changes only the state; to change the TTL, edit the service";
+                diagnostics.push(entry.value.warning(message, hint).omitting(1));
+            }
+        }
         let entries = states
             .entries()
             .iter()

@@ -1,5 +1,6 @@
 //! Converts gdnsd geoip maps, which assign lists of datacenters to locations and networks, into rules.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::net::IpAddr;
 
@@ -15,6 +16,8 @@ use steerdns_core::topology::geo::location::{Continent, Country, GeoPoint, Prefi
 const AUTO_KEYWORD: &str = "auto";
 /// The default of `auto_dc_limit`: how many of the nearest datacenters gdnsd tries.
 const DEFAULT_AUTO_DC_LIMIT: usize = 3;
+/// The maximum number of warnings with the same cause about one level of a map. More share a single warning.
+const MAX_WARNINGS_PER_CAUSE: usize = 3;
 /// Codes that older databases use for networks outside any one country (a region, a proxy, a satellite).
 /// Current databases do not use them.
 const PSEUDO_COUNTRY_CODES: [&str; 5] = ["AP", "EU", "A1", "A2", "O1"];
@@ -149,6 +152,7 @@ impl GeoMapRuleBuilder<'_> {
     /// Adds steering rules for `value`, the part of a gdnsd geoip map for `level` (the world, a continent, a
     /// country or a subdivision): first for the places inside it, then for its own `default`.
     fn add_level_rules(&mut self, value: &SourceValue, level: GeoMapLevel) {
+        let mut warnings_by_hint: BTreeMap<&str, Vec<Diagnostic>> = BTreeMap::new();
         for entry in value.entries().iter().filter(|entry| entry.key != "default") {
             match self.parse_child_level(level, &entry.key) {
                 Ok(child) if matches!(entry.value.content, SourceContent::Table(_)) => {
@@ -158,11 +162,19 @@ impl GeoMapRuleBuilder<'_> {
                 Err(MapKeyError::PseudoCountry) => entry.value.consume(),
                 Err(MapKeyError::Unsupported { message, hint }) => {
                     entry.value.consume();
-                    self.diagnostics.push(
-                        Diagnostic::warning(entry.key_span.clone(), message).with_hint(hint).omitting(1),
-                    );
+                    let warning = Diagnostic::warning(entry.key_span.clone(), message).with_hint(hint);
+                    warnings_by_hint.entry(hint).or_default().push(warning.omitting(1));
                 }
             }
+        }
+        for mut warnings in warnings_by_hint.into_values() {
+            let count = warnings.len();
+            if count > MAX_WARNINGS_PER_CAUSE {
+                let mut first = warnings.swap_remove(0).omitting(count);
+                first.message += &format!(" (and {} more entries like this)", count - 1);
+                warnings = vec![first];
+            }
+            self.diagnostics.extend(warnings);
         }
         if let Some(default) = value.get("default") {
             self.add_rule(default, level);

@@ -19,6 +19,7 @@ use self::resources::{GdnsdResolver, ResolvedResource};
 use super::ledger::LedgerRules;
 use super::loader::ImportFileLoader;
 use super::model::{ImportModel, ImportedService};
+use super::value::SourceValue;
 use super::{global_warning, vscf, zonefile};
 use crate::diagnostic::Diagnostic;
 use crate::read::parent_directory;
@@ -69,6 +70,7 @@ pub(super) fn import_file(
         }
     };
     loader.ledger.track(&root, &LEDGER_RULES);
+    root.get("options").into_iter().for_each(SourceValue::recognize_table);
     root.warn_non_integers(&["zones_default_ttl", "interval", "timeout", "port"], diagnostics);
     let directory = parent_directory(&config).join("zones");
     let names = loader.file_names(&directory);

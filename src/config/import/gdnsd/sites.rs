@@ -147,7 +147,7 @@ impl GdnsdSiteParser<'_, '_> {
             _ => {
                 let message = format!(
                     "cannot import datacenter `{name}`: the referenced resource {} is undefined, is nested \
-                     too deeply, or uses the `geoip` or `metafo` plugin",
+                     too deeply, or returns addresses that depend on the client",
                     value.describe()
                 );
                 self.diagnostics.push(value.reject(

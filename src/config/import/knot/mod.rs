@@ -44,11 +44,14 @@ const MODULE_HINT: &str =
 /// The hint for a zone whose changes may exist only in Knot's journal.
 const JOURNAL_HINT: &str =
     "the zone file may be missing changes from the journal; run `knotc -f zone-flush`, then import again";
+/// The hint for a zone with an access list, which can allow transfers or updates.
+const ACL_HINT: &str = "configure the secondaries in steerdns.toml (see docs/zones.md); for dynamic updates, see \
+                        docs/dynamic.md";
 /// Zone settings that are not imported, each with a hint.
 const UNSUPPORTED_SETTINGS: [(&str, &str); 3] = [
     ("master", unsupported_settings::SECONDARY_HINT),
     ("notify", unsupported_settings::TRANSFERS_HINT),
-    ("acl", unsupported_settings::TRANSFERS_HINT),
+    ("acl", ACL_HINT),
 ];
 
 /// Imports a knot.conf and its zones.
@@ -68,6 +71,7 @@ pub(super) fn import_file(
             files.iter().flat_map(|file: &SourceValue| file.entries()).filter(|entry| entry.key == name);
         entries.flat_map(|entry| entry.value.elements()).collect()
     };
+    section("server").into_iter().for_each(SourceValue::recognize_table);
     let templates = section("template");
     let ecs = section("server").iter().any(|server| server.is_enabled("edns-client-subnet"));
     let (mut model, mut settings) = (ImportModel::default(), UnsupportedSettings::default());

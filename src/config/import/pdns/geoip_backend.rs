@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::sync::Arc;
 
-use super::geoip_formats::{CustomMapping, GeoipNames, UNKNOWN};
+use super::geoip_formats::{CustomMapping, GeoipNames, UNKNOWN, has_placeholder};
 use crate::diagnostic::{Diagnostic, Severity, SourceFile, SourceSpan};
 use crate::import::ledger::LedgerRules;
 use crate::import::loader::{ImportFileLoader, resolve_relative_to};
@@ -111,9 +111,6 @@ fn load_zones_dir(
     zones
 }
 
-/// The placeholders for client attributes.
-const PLACEHOLDERS: [&str; 11] =
-    ["%co", "%cc", "%cn", "%af", "%re", "%na", "%as", "%ci", "%ip", "%mp", "%lo"];
 /// The weight of a record that has none, if other records with its name have one.
 const DEFAULT_WEIGHT: u32 = 100;
 
@@ -173,7 +170,6 @@ fn build_zone(
             ));
         }
         // The backend also expands placeholders in record data.
-        let has_placeholder = |data: &str| PLACEHOLDERS.iter().any(|placeholder| data.contains(placeholder));
         for record in name_records.iter().filter(|record| has_placeholder(record.data)) {
             let message = format!("the placeholders in `{}` are not expanded", format_value(record.data));
             diagnostics.push(
@@ -187,6 +183,13 @@ fn build_zone(
         for RawGeoipRecord { record_type, data, ttl_secs, span, .. } in
             name_records.iter().filter(|record| !is_weighted_alias || !record.is_cname())
         {
+            if record_type.eq_ignore_ascii_case("lua") {
+                let message = format!("the LUA record for `{}.` is not imported", format_value(name));
+                let hint = "Lua records are converted only in zone files; copy the record to a zone file, and \
+                            import that file";
+                diagnostics.push(Diagnostic::warning((*span).clone(), message).with_hint(hint).omitting(1));
+                continue;
+            }
             // Names in these records are absolute, even without a trailing dot.
             let data = match record_type.to_ascii_lowercase().as_str() {
                 "txt" if !data.starts_with('"') => format!("\"{}\"", data.replace('"', "\\\"")),
@@ -236,6 +239,26 @@ fn build_zone(
                     format!("placeholder `%{placeholder}` in service `{}` is not supported", service.owner);
                 let hint = "the service is imported as if the placeholder expanded to `unknown` for all \
                             clients";
+                diagnostics.push(Diagnostic::warning(entry.key_span.clone(), message).with_hint(hint));
+            }
+            for placeholder in geoip_names.unknown_placeholders(&formats) {
+                let message = format!(
+                    "unknown placeholder `%{}` in service `{}`",
+                    format_value(&placeholder),
+                    service.owner
+                );
+                let hint = "as in PowerDNS, the text is not replaced; check its spelling";
+                diagnostics.push(Diagnostic::warning(entry.key_span.clone(), message).with_hint(hint));
+            }
+            if let Some(last) = formats.last().filter(|last| is_unsupported_external_name(last, &zone.origin))
+            {
+                let message = format!(
+                    "the CNAME from service `{}` to `{}` is not imported",
+                    service.owner,
+                    format_value(last)
+                );
+                let hint = "PowerDNS returns this CNAME to clients for which no other name exists; add a node \
+                            and a rule for each hostname that it expands to";
                 diagnostics.push(Diagnostic::warning(entry.key_span.clone(), message).with_hint(hint));
             }
             if geoip_names.is_region_ambiguous(&formats) {
@@ -327,6 +350,16 @@ fn external_continent_names<'v>(services: &'v [SourceEntry], origin: &Name) -> V
     formats
         .flat_map(|(format, span)| continents().map(move |code| (format.replace("%cn", code), span)))
         .collect()
+}
+
+/// Returns whether the PowerDNS geoip name template `format` expands to names outside the zone `origin` that
+/// depend on more than the client's continent (`%cn`). Such names are not imported.
+fn is_unsupported_external_name(format: &str, origin: &Name) -> bool {
+    let name = Name::parse(&format.replace('%', ""), Some(&Name::root()));
+    // A value of the custom mapping `%mp` can be a whole name inside the zone.
+    has_placeholder(&format.replacen("%cn", UNKNOWN, 1))
+        && !format.contains("%mp")
+        && name.is_ok_and(|name| !name.is_within(origin))
 }
 
 /// Lowercases a DNS name and removes its trailing dot, so that the record names and name templates in a

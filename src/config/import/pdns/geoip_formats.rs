@@ -24,6 +24,8 @@ UKRUA UMIUM URYUY USAUS UZBUZ VATVA VCTVC VENVE VGBVG VIRVI VNMVN VUTVU WLFWF WS
 
 /// The backend's placeholder value for an unknown location.
 pub(super) const UNKNOWN: &str = "unknown";
+/// Placeholders that are converted to rules.
+const SUPPORTED_PLACEHOLDERS: [&str; 6] = ["cn", "cc", "co", "re", "as", "mp"];
 /// Placeholders for values that rules cannot match, such as the city or the hour.
 const UNSUPPORTED_PLACEHOLDERS: [&str; 15] =
     ["af", "ci", "na", "loc", "lat", "lon", "hh", "yy", "dd", "wds", "mos", "wd", "mo", "ip", "is"];
@@ -54,8 +56,14 @@ impl<'v> CustomMapping<'v> {
             own.or(inherited)
         };
         let mappings = lookup("custom_mapping").map(SourceValue::entries).unwrap_or_default();
+        let formats = lookup("mapping_lookup_formats").map(SourceValue::elements).unwrap_or_default();
         CustomMapping {
-            formats: lookup("mapping_lookup_formats").map(SourceValue::string_elements).unwrap_or_default(),
+            // A format with `%mp` would expand forever. It stays unread, and is therefore reported.
+            formats: formats
+                .iter()
+                .filter(|format| format.peek_text().is_some_and(|text| !text.contains("%mp")))
+                .filter_map(SourceValue::as_str)
+                .collect(),
             values: mappings
                 .iter()
                 .filter_map(|entry| Some((entry.key.as_str(), entry.value.as_str()?)))
@@ -205,26 +213,28 @@ impl<'v> GeoipNames<'v> {
             .collect()
     }
 
+    /// Returns what looks like a placeholder but is none in PowerDNS, such as `zz` for `%zz`, in the geoip name
+    /// templates `formats` and in the custom mapping `%mp` if they use it.
+    pub(super) fn unknown_placeholders(&self, formats: &[&str]) -> BTreeSet<String> {
+        let mut parts: Vec<&str> = formats.iter().copied().flat_map(split_at_placeholders).collect();
+        if self.uses_placeholder(formats, "mp") {
+            parts.extend(self.mapping.formats.iter().copied().flat_map(split_at_placeholders));
+        }
+        parts.retain(|part| !starts_with_placeholder(part));
+        parts.into_iter().map(|part| part.chars().take(2).collect::<String>()).collect()
+    }
+
     /// Returns whether the PowerDNS geoip name templates `formats`, such as `%cc.example.com`, use
     /// `placeholder` (given without `%`), directly or through the custom mapping `%mp`.
     fn uses_placeholder(&self, formats: &[&str], placeholder: &str) -> bool {
         let contains_placeholder = |format: &&str| {
-            let mut parts = format.split('%').skip(1);
-            while let Some(part) = parts.next() {
-                if part.is_empty() {
-                    // `%%` is a literal percent sign, so what follows is plain text.
-                    parts.next();
-                    continue;
-                }
+            split_at_placeholders(format).into_iter().any(|part| {
                 // Do not confuse `%mos` with `%mo`, or `%wds` with `%wd`.
                 let longer = UNSUPPORTED_PLACEHOLDERS
                     .iter()
                     .any(|other| other.len() > placeholder.len() && part.starts_with(other));
-                if part.starts_with(placeholder) && !longer {
-                    return true;
-                }
-            }
-            false
+                part.starts_with(placeholder) && !longer
+            })
         };
         let is_mapped = placeholder != "mp" && formats.iter().any(|format| format.contains("%mp"));
         formats.iter().any(contains_placeholder)
@@ -272,6 +282,11 @@ impl<'v> GeoipNames<'v> {
                 expanded += parts.next().unwrap_or_default();
                 continue;
             }
+            if !starts_with_placeholder(part) {
+                expanded.push('%');
+                expanded += part;
+                continue;
+            }
             let country = client.country.map(|country| country.to_string());
             let value = match part.get(..2) {
                 Some("cn") => client.continent.map(|continent| continent.code().to_owned()),
@@ -302,6 +317,31 @@ impl<'v> GeoipNames<'v> {
         }
         expanded
     }
+}
+
+/// Returns whether the PowerDNS geoip backend replaces any part of `text`, such as `%cc` with the client's
+/// country.
+pub(super) fn has_placeholder(text: &str) -> bool {
+    split_at_placeholders(text).into_iter().any(starts_with_placeholder)
+}
+
+/// Returns the text after each `%` in the PowerDNS geoip template `format`, up to the next `%`. Skips `%%`,
+/// which does not start a placeholder.
+fn split_at_placeholders(format: &str) -> Vec<&str> {
+    let (mut parts, mut found) = (format.split('%').skip(1), Vec::new());
+    while let Some(part) = parts.next() {
+        if part.is_empty() {
+            parts.next();
+        } else {
+            found.push(part);
+        }
+    }
+    found
+}
+
+/// Returns whether `text`, which follows a `%` in a PowerDNS geoip template, starts with a placeholder's name.
+fn starts_with_placeholder(text: &str) -> bool {
+    SUPPORTED_PLACEHOLDERS.iter().chain(&UNSUPPORTED_PLACEHOLDERS).any(|name| text.starts_with(*name))
 }
 
 /// Converts a two-letter country code to its three-letter code.
