@@ -180,4 +180,24 @@ mod tests {
         assert_eq!(resolver.reload_if_changed(), Ok(true));
         assert_eq!(current_cert(), *other.cert.der());
     }
+
+    #[test]
+    fn file_of_the_wrong_kind_is_reported_unless_it_contains_pem_data() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = |name: &str| directory.path().join(name);
+        let load = |certificate: &[u8], key: &[u8]| {
+            fs::write(path("certificate"), certificate).unwrap();
+            fs::write(path("key"), key).unwrap();
+            CertResolver::new(path("certificate"), path("key")).reload_if_changed()
+        };
+        let CertifiedKey { cert, signing_key } =
+            generate_simple_self_signed(["ns1.example.com".to_owned()]).unwrap();
+        let (certificate, key) = (cert.pem(), signing_key.serialize_pem());
+        let message = load(b"<html>Sign in</html>", key.as_bytes()).unwrap_err();
+        assert!(message.contains("certificate` is an HTML or XML page"), "{message}");
+        let message = load(certificate.as_bytes(), &signing_key.serialize_der()).unwrap_err();
+        assert!(message.contains("key` is a certificate or key in binary (DER) form"), "{message}");
+        let with_headers = format!("HTTP/1.1 200 OK\r\n\r\n{certificate}");
+        assert_eq!(load(with_headers.as_bytes(), key.as_bytes()), Ok(true));
+    }
 }

@@ -35,3 +35,4 @@ mod readme;
 mod replication;
 mod server;
 mod transports;
+mod wrong_file_kinds;
