@@ -34,7 +34,7 @@ const LOCATED: &[(&str, &str)] = &[
     ("eze", "us-east-1-bue-1"),
     // Airport codes and cities among other words.
     ("fra", "fra1|edge-fra-02|fra-a|defra|eu-fra|fra-frankfurt|Frankfurt am Main|德国法兰克福|ＦＲＡ"),
-    ("lax", "los-angeles|us-west-lax|california-lax"),
+    ("lax", "los-angeles|us-west-lax|california-lax|california-south|Southern California"),
     ("los", "los1"),
     ("las", "las-vegas-1"),
     ("can", "can|can-2|广州市"),
@@ -115,6 +115,13 @@ fn exact_names_are_located_as_cluster_names_and_as_locations() {
                 "{name}"
             );
         }
+    }
+}
+
+#[test]
+fn every_airport_code_alone_locates_its_city() {
+    for city in places::known_cities() {
+        assert_eq!(places::find_place(city.airport_code()), PlaceMatch::Found(city));
     }
 }
 
@@ -250,6 +257,7 @@ fn service_lists_are_split_and_commas_in_paths_are_not() {
         ("play=http/img,w=100/a.jpg", Some("play=http:80/img,w=100/a.jpg")),
         ("play=http/a?b=1,ingest=rtmp", None),
         ("play=http/healthz,ingest=9000", None),
+        ("play=http/status;port=8080", None),
         ("play=http/healthz,ingest=rtpm", None),
         ("play=http:80,443", None),
         ("play=http,https", None),

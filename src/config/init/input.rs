@@ -258,8 +258,10 @@ fn starts_next_service(service: &str, item: &str) -> Result<bool, String> {
     // Parameters in a URL often have numbers as values, so only a number that is typical of a port counts.
     let is_high_port = port.is_some_and(|port| port >= UNPRIVILEGED_PORT_MIN);
     let may_be_check = !is_in_query && (is_high_port || closest_match(word, kinds).is_some());
+    // As in `/status;port=8080`.
+    let may_be_path_parameter = service.ends_with(';') && port.is_some();
     match (is_check, is_in_query) {
-        (true, false) => Ok(true),
+        (true, false) if !may_be_path_parameter => Ok(true),
         (false, _) if !may_be_check => Ok(false),
         _ => Err(format!(
             "`{}` could be another service or part of the path; repeat `--service` for each service, or \

@@ -1,4 +1,4 @@
-//! The regions of the large cloud providers, each with a city within about 200 km of its data centers.
+//! The regions of the large cloud providers, each with a city within about 300 km of its data centers.
 //!
 //! The table was written by a language model from the providers' published region names.
 

@@ -72,6 +72,12 @@ pub fn find_place(text: &str) -> PlaceMatch {
     if words.len() > WORDS_MAX {
         return PlaceMatch::Unknown(Vec::new());
     }
+    // An airport code alone is exact, even if it has another meaning in a longer name, as `aus` does.
+    if let [code] = &words[..]
+        && let Some(city) = known_cities().find(|city| city.airport_code() == code.as_str())
+    {
+        return PlaceMatch::Found(city);
+    }
     // In `Miami, AZ`, the last word is a state and not short for availability zone.
     if text.contains([',', '，']) {
         return city_names::match_qualified_city(&words);

@@ -43,7 +43,7 @@ pub(super) const OTHER_NAMES: &[(&str, &str)] = &[
     ("sfo", "Silicon Valley;Santa Clara;Fremont;Northern California;圣何塞;聖荷西;硅谷;三藩市"),
     ("sgn", "Ho Chi Minh;Thành phố Hồ Chí Minh;TP Hồ Chí Minh;HCMC"), ("sin", "sgp"), ("svo", "Moskva;Москва"),
     ("syd", "aus"), ("tpe", "臺北"), ("vie", "Wien"), ("waw", "Warszawa"), ("yul", "ymq"), ("yyz", "yto"),
-    ("eze", "bue"), ("zrh", "Zuerich"),
+    ("eze", "bue"), ("lax", "Southern California;South California;California South"), ("zrh", "Zuerich"),
 ];
 
 /// States and provinces, by ISO 3166-2 code or by name, with the airport codes of their cities.
