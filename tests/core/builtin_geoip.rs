@@ -130,7 +130,7 @@ fn a_missing_key_and_a_table_older_than_a_year_get_notes() {
         age_days.map(|days| {
             let now = Duration::from_secs(table.info().build_epoch + days * 86_400);
             let notes = lint_builtin_table(&server.geoip, &geography.databases, now);
-            assert!(notes.iter().all(|note| note.severity == Severity::Note));
+            assert!(notes.iter().all(|note| note.severity == Severity::Note && note.span.is_some()));
             notes.len()
         })
     };

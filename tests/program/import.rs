@@ -12,9 +12,9 @@ mod pdns;
 mod relocated_paths;
 mod route53;
 mod route53_failover;
-mod summary;
 mod server_accounting;
 mod server_misreads;
+mod summary;
 mod terraform;
 mod unsupported;
 

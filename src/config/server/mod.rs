@@ -30,7 +30,7 @@ use self::proxy_protocol::parse_proxy_protocol;
 use self::rrl_cookies::{CookiesSection, RrlSection};
 use self::transfers::{RawTransferConfig, RawTsigKey, RawTsigSecret, parse_transfer, parse_tsig_key};
 use self::udp::{UdpConfig, parse_udp};
-use crate::diagnostic::{Diagnostic, SourceFile};
+use crate::diagnostic::{Diagnostic, SourceFile, SourceSpan};
 use crate::document::{
     ConfigValue, ParseStatus, SpannedValue, TableReader, enforce_max_count, normalize_path, parse_document,
     reject_duplicates, resolve_relative_path,
@@ -233,6 +233,8 @@ pub struct GeoipConfig {
     pub databases: Vec<SpannedValue<PathBuf>>,
     /// Geofeeds (RFC 8805), which override the databases.
     pub geofeeds: Vec<SpannedValue<PathBuf>>,
+    /// The position of `[geoip]`, or the start of the file if it has no such table.
+    pub span: Option<SourceSpan>,
 }
 
 impl GeoipConfig {
@@ -454,8 +456,9 @@ fn parse_geoip(
     };
     let (databases, geofeeds) = (paths("databases"), paths("geofeeds"));
     let builtin = table.take("builtin").and_then(|value| value.parse_enum(&BuiltinTable::ALL, diagnostics));
+    let span = Some(table.span().clone());
     table.finish(diagnostics);
-    GeoipConfig { builtin, databases, geofeeds }
+    GeoipConfig { builtin, databases, geofeeds, span }
 }
 
 /// Parses `[explain]`, and returns the networks that may query `_why.<service>`, a debugging name that

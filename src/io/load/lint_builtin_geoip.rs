@@ -20,7 +20,12 @@ pub fn lint_builtin_table(geoip: &GeoipConfig, databases: &[GeoDatabase], now: D
     let Some(table) = geoip.active_builtin_table().filter(|_| !databases.iter().any(has_points)) else {
         return Vec::new();
     };
-    let note = |message: String| Diagnostic { severity: Severity::Note, ..Diagnostic::global_error(message) };
+    // Programs that read `check --format json` expect `file` and `line` in findings on a valid configuration.
+    let note = |message: String| Diagnostic {
+        severity: Severity::Note,
+        span: geoip.span.clone(),
+        ..Diagnostic::global_error(message)
+    };
     let mut notes = Vec::new();
     if geoip.builtin.is_none() {
         let message = "clients are located only by country, so all clients in a country are assumed to have \
