@@ -181,3 +181,23 @@ fn table_passes_check_if_a_dynamic_zone_copies_the_clusters() {
     let stdout = String::from_utf8(checked.stdout).unwrap();
     assert!(checked.status.success() && !stdout.contains("unknown cluster"), "{stdout}");
 }
+
+#[test]
+fn last_column_with_an_unknown_name_is_read_with_a_warning() {
+    let logs = LearnFixture::new();
+    let rows = logs.fra_log.replace(",fra,", ",");
+    for (column, flags, is_reported) in [
+        ("score", "", true),
+        ("watched_us", "", true),
+        ("score", " --columns rtt=score", false),
+        ("avg_latency", "", false),
+        ("ping", "", false),
+        ("microseconds", "", false),
+    ] {
+        let (is_same, stderr) =
+            logs.learn(format!("time,ip,{column}\n{rows}"), &format!("sin.log fra=other.log{flags}"));
+        assert!(is_same, "{column}: {stderr}");
+        let warning = format!("the last column of `other.log`, `{column}`, is the RTT");
+        assert_eq!(stderr.contains(&warning) && stderr.contains("--columns"), is_reported, "{stderr}");
+    }
+}

@@ -52,11 +52,11 @@ pub(super) fn ensure_all_clients_answered(service: &mut ImportedService, diagnos
         [only] => only.clone(),
         several => format!("the nearest of {}", join_with_and(several)),
     };
-    let message = format!(
-        "in the source configuration, `{}` returns no addresses to clients {}",
-        service.owner,
-        join_with_and(&unanswered)
-    );
+    let (owner, clients) = (&service.owner, join_with_and(&unanswered));
+    let message = match service.has_omitted_fallback {
+        true => format!("no answer of `{owner}` is imported for clients {clients}"),
+        false => format!("in the source configuration, `{owner}` returns no addresses to clients {clients}"),
+    };
     let hint = format!("steerdns returns addresses to every client, so the affected clients get {outcome}");
     diagnostics.push(Diagnostic::warning(service.span.clone(), message).with_hint(hint));
 }

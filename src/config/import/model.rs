@@ -75,6 +75,9 @@ pub(super) struct ImportedService {
     /// The first matching rule wins. A client that matches no rule gets no answer from the source. If there
     /// are no rules, every client gets the nearest site.
     pub(super) rules: Vec<ImportedRule>,
+    /// Whether the source has a fallback answer that was not imported, so that it may answer clients for which
+    /// `rules` have no addresses.
+    pub(super) has_omitted_fallback: bool,
 }
 
 /// A group of addresses that are served together.
@@ -330,6 +333,7 @@ impl ImportedService {
             owner,
             span: span.clone(),
             part_spans: Vec::new(),
+            has_omitted_fallback: false,
             policy_name: policy,
             ttl_secs,
             ecs: true,

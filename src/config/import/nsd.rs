@@ -41,6 +41,9 @@ const LEDGER_RULES: LedgerRules = LedgerRules {
     ],
     unset_values: &[],
 };
+/// The settings that the import reads, with their colons. Each takes one value.
+const SINGLE_VALUE_KEYS: [&str; 6] =
+    ["name:", "zonefile:", "include-pattern:", "include:", "zonesdir:", "zonelistfile:"];
 /// The maximum number of `include-pattern` settings followed for one zone, because patterns could include
 /// each other.
 const MAX_PATTERNS_PER_ZONE: usize = 64;
@@ -200,6 +203,7 @@ fn load_with_includes(
             diagnostics.push(skipped_line_warning(span, "expected `key: value`"));
             continue;
         }
+        warn_extra_values(&tokens, &span, diagnostics);
         let mut tokens = tokens.into_iter();
         while let Some(token) = tokens.next() {
             // Only settings that are not imported, such as `notify`, have more than one value.
@@ -243,6 +247,20 @@ fn load_with_includes(
         }
     }
     Ok(())
+}
+
+/// Warns about each imported setting among `tokens`, the words of the nsd.conf line at `span`, whose value is
+/// followed by a word that does not start another setting.
+fn warn_extra_values(tokens: &[&str], span: &SourceSpan, diagnostics: &mut Vec<Diagnostic>) {
+    for words in tokens.windows(3) {
+        let (key, extra) = (words[0], words[2]);
+        if SINGLE_VALUE_KEYS.contains(&key) && !extra.ends_with(':') {
+            let key = key.trim_end_matches(':');
+            let message = format!("unexpected `{}` after the value of `{key}`", format_value(extra));
+            let hint = "only the first word is imported; put a value that contains spaces in double quotes";
+            diagnostics.push(Diagnostic::warning(span.clone(), message).with_hint(hint).omitting(1));
+        }
+    }
 }
 
 /// Splits a line of nsd.conf at unquoted whitespace, removing quotes and any `#` comment.

@@ -93,7 +93,8 @@ impl<'a> DiagnosticCollector<'a> {
             };
             let more = count - REPORTED_MAX;
             let message = format!("showing only the first {REPORTED_MAX} {noun} ({more} omitted)");
-            self.diagnostics.push(Diagnostic { severity, span, ..Diagnostic::global_error(message) });
+            self.diagnostics
+                .push(Diagnostic { severity, span, ..Diagnostic::global_error(message) }.advisory());
         }
     }
 }

@@ -103,7 +103,8 @@ fn remove_duplicates(zone: &mut ZoneFile, collector: &mut DiagnosticCollector<'_
         let record = &zone.records[index];
         let message = format!("duplicate {} record for `{}`", type_mnemonic(record.rtype), record.owner);
         let diagnostic = Diagnostic::warning(zone.spans[index].clone(), message)
-            .with_hint("remove the duplicate; the record is served only once");
+            .with_hint("remove the duplicate; the record is served only once")
+            .advisory();
         collector.report(diagnostic.with_related(zone.spans[original].clone(), "first defined here"));
     }
     if duplicates.is_empty() {
@@ -345,7 +346,7 @@ fn index_and_check_owners<'a>(
             let message = format!("DNAME record for `{name}` is never served because the name is delegated");
             let diagnostic = Diagnostic::warning(zone.spans[index].clone(), message);
             let diagnostic =
-                diagnostic.with_hint("remove either the DNAME or the NS records (RFC 6672 §2.3)");
+                diagnostic.with_hint("remove either the DNAME or the NS records (RFC 6672 §2.3)").advisory();
             invalid.collector.report(
                 diagnostic.with_related(zone.spans[dname.min(ns)].clone(), "conflicting record defined here"),
             );
@@ -393,7 +394,7 @@ fn check_occluded_records(
         }
         let child = &zone.records[ns].owner;
         let message = format!("{subject} for `{name}` is never served because `{child}` is delegated");
-        let diagnostic = Diagnostic::warning(zone.spans[index].clone(), message).with_hint(
+        let diagnostic = Diagnostic::warning(zone.spans[index].clone(), message).advisory().with_hint(
             "move the record to the child zone; only NS, DS and glue records belong in the parent",
         );
         invalid.collector.report(diagnostic.with_related(zone.spans[ns].clone(), "delegation defined here"));

@@ -25,7 +25,7 @@ impl ZoneParser<'_> {
             let error = typo.unwrap_or_else(|| {
                 ZoneSyntaxError::new(token.range(), message).with_hint(idn::ascii_form_hint(raw))
             });
-            self.collector.report(source_text.diagnostic_with_severity(Severity::Warning, error));
+            self.collector.report(source_text.diagnostic_with_severity(Severity::Warning, error).advisory());
         } else {
             self.report_note(source_text, typo);
         }
@@ -35,7 +35,8 @@ impl ZoneParser<'_> {
             let diagnostic = Diagnostic::warning(
                 source_text.source_span(token.range()),
                 format!("relative name `{raw}` expands to `{owner}`"),
-            );
+            )
+            .advisory();
             let hint = format!("add a trailing dot: `{raw}.`");
             self.collector.report_once(SharedCause::MissingTrailingDot, diagnostic.with_hint(hint));
         } else if rtype == rtype::PTR {
@@ -62,7 +63,7 @@ impl ZoneParser<'_> {
                 "this record belongs to `{owner}`, not `{origin}`, because the line starts with \
                  whitespace"
             );
-            let diagnostic = Diagnostic::warning(source_text.source_span(first.range()), message);
+            let diagnostic = Diagnostic::warning(source_text.source_span(first.range()), message).advisory();
             self.collector.report(
                 diagnostic
                     .with_hint("start the line with an owner name, or with `@` for the current `$ORIGIN`"),

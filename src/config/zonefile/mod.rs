@@ -256,7 +256,7 @@ impl ZoneParser<'_> {
                         {
                             self.collector.report_once(
                                 SharedCause::WindowsTimestamp,
-                                source_text.diagnostic_with_severity(Severity::Note, stamp),
+                                source_text.diagnostic_with_severity(Severity::Note, stamp).advisory(),
                             );
                         }
                         self.parse_record(&source_text, &tokens, indented, &mut context)
@@ -289,7 +289,7 @@ impl ZoneParser<'_> {
     /// Adds a note about a likely typo, if there is one, in an entry that still parses.
     fn report_note(&mut self, source_text: &SourceText<'_>, typo: Option<ZoneSyntaxError>) {
         if let Some(typo) = typo {
-            self.collector.report(source_text.diagnostic_with_severity(Severity::Note, typo));
+            self.collector.report(source_text.diagnostic_with_severity(Severity::Note, typo).advisory());
         }
     }
 
@@ -327,7 +327,8 @@ impl ZoneParser<'_> {
                 Err(error) => {
                     let wins = windows::detect_wins_record(source_text.text, tokens, usize::from(!indented))
                         .ok_or(error)?;
-                    self.collector.report(source_text.diagnostic_with_severity(Severity::Warning, wins));
+                    self.collector
+                        .report(source_text.diagnostic_with_severity(Severity::Warning, wins).omitting(1));
                     return Ok(());
                 }
             };
@@ -371,7 +372,9 @@ impl ZoneParser<'_> {
         }
         if let Some((message, hint)) = rdata::lint_rdata(rtype, &data, &self.zone.origin) {
             self.collector.report(
-                Diagnostic::warning(source_text.source_span(type_range.clone()), message).with_hint(hint),
+                Diagnostic::warning(source_text.source_span(type_range.clone()), message)
+                    .with_hint(hint)
+                    .advisory(),
             );
         }
         self.report_note(

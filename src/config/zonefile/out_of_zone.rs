@@ -111,7 +111,9 @@ impl OutOfZoneRecord {
             true => {
                 Diagnostic::error(span, format!("{message}, so the zone has no SOA record")).with_hint(hint)
             }
-            false => Diagnostic::warning(span, format!("{message}; ignoring the record")).with_hint(hint),
+            false => Diagnostic::warning(span, format!("{message}; ignoring the record"))
+                .with_hint(hint)
+                .omitting(1),
         }
     }
 }

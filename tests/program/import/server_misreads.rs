@@ -391,3 +391,62 @@ fn knot_access_list_hint_covers_updates() {
     let (_, diagnostics) = serve_imported(import_in_memory(ImportFormat::Knot, &files));
     assert_contains_all(&diagnostics, &["`acl` is not imported", "docs/dynamic.md"]);
 }
+
+#[test]
+fn bind_exclusions_in_the_only_view_are_reported() {
+    for (list, is_reported) in [
+        ("!10.0.0.0/8; any;", true),
+        ("! 10/8; any;", true),
+        ("outside;", true),
+        ("{ !10/8; any; };", true),
+        ("outside; any;", false),
+        ("any; !10/8;", false),
+        ("any;", false),
+    ] {
+        let config = format!(
+            "acl outside {{ !10/8; any; }};\n\
+             view v {{ match-clients {{ {list} }}; zone example.com {{ file db; }}; }};"
+        );
+        let imported = import_in_memory(ImportFormat::Bind, &[("named.conf", &config), ("db", ZONE_HEADER)]);
+        let warning = "the exclusions in `match-clients` of view `v` are not imported";
+        assert_eq!(messages(&imported), if is_reported { warning } else { "" }, "{list}");
+    }
+}
+
+#[test]
+fn nsd_extra_words_after_a_value_are_reported() {
+    for (settings, expected) in [
+        (
+            "name: example.com example.net\n zonefile: db",
+            "unexpected `example.net` after the value of `name`",
+        ),
+        ("name: example.com\n zonefile: \"db\" old copy", "unexpected `old` after the value of `zonefile`"),
+        ("name: example.com zonefile: db # a comment", ""),
+    ] {
+        let config = format!("zone:\n {settings}\n");
+        let imported = import_in_memory(ImportFormat::Nsd, &[("nsd.conf", &config), ("db", ZONE_HEADER)]);
+        assert_eq!(messages(&imported), expected);
+    }
+}
+
+#[test]
+fn summary_does_not_count_zone_file_lints_as_approximated() {
+    let records = "d NS ns.example.net.\nwww.d A 192.0.2.1\nx A 192.0.2.2\nx A 192.0.2.2\n\
+        www.example.com A 192.0.2.3\nout.example.net. A 192.0.2.1\n";
+    let zone = format!("$ORIGIN example.com.\n{ZONE_HEADER}{records}");
+    let imported = import_in_memory(ImportFormat::Bind, &[("example.com.zone", &zone)]);
+    assert_contains_all(&messages(&imported), &["never served", "duplicate", "expands to", "outside zone"]);
+    let summary = imported.unwrap().summary;
+    assert_eq!((summary.approximated_settings, summary.omitted), (0, 1));
+}
+
+#[test]
+fn powerdns_external_fallback_is_not_described_as_an_empty_answer() {
+    let import = |formats: &str| {
+        messages(&import_geoip_zone(&format!("  services: {{ www.example.com: [{formats}] }}")))
+    };
+    let external = import("'%cc.example.com', '%cc.example.net'");
+    assert_contains_all(&external, &["no answer of `www.example.com.` is imported for clients"]);
+    assert!(!external.contains("returns no addresses"), "{external}");
+    assert_contains_all(&import("'%cc.example.com'"), &["returns no addresses"]);
+}

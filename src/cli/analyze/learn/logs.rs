@@ -127,9 +127,16 @@ impl<'i> AccessLogReader<'i> {
             let mut scanner =
                 LogScanner { path: name, parser, sink, line_count: 0, has_samples: false, wrong_kind: None };
             let scanned = scanner.scan_file(ProgressReader { log, progress: &mut progress });
-            let LogScanner { sink, line_count, has_samples, wrong_kind, .. } = scanner;
+            let LogScanner { parser, sink, line_count, has_samples, wrong_kind, .. } = scanner;
             self.line_count += line_count;
             self.warnings.extend(sink.finish(name));
+            self.warnings.extend(parser.doubtful_rtt_name().map(|column| {
+                format!(
+                    "assuming that the last column of `{name}`, `{}`, is the RTT; to confirm this or select \
+                     another column, use `--columns rtt=NAME`",
+                    format_value(column)
+                )
+            }));
             self.warnings
                 .extend(wrong_kind.filter(|_| !has_samples).map(|problem| format!("`{name}` {problem}")));
             let Err(error) = scanned else { continue };

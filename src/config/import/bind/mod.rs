@@ -281,6 +281,12 @@ fn select_view<'s>(
             diagnostics.push(Diagnostic::warning(other.span.clone(), message).with_hint(hint).omitting(1));
         }
     }
+    // The warning about another view already says that all clients get this one.
+    let is_only_view =
+        views.iter().all(|other| std::ptr::eq(*other, *view) || other.find_child("zone").is_none());
+    if is_only_view && is_public(&view) {
+        warn_excluded_addresses(view, statements, diagnostics);
+    }
     for key in ["match-clients", "match-destinations", "match-recursive-only"] {
         view.find_child(key).into_iter().for_each(BindStatement::consume);
     }
@@ -312,4 +318,48 @@ fn matches_all_clients(
         }
     }
     false
+}
+
+/// Warns about each address match list that keeps some queries out of the named.conf `view`, because steerdns
+/// answers them. `statements` are the file's top-level statements, which define the named ACLs.
+fn warn_excluded_addresses(
+    view: &BindStatement,
+    statements: &[BindStatement],
+    diagnostics: &mut Vec<Diagnostic>,
+) {
+    for key in ["match-clients", "match-destinations"] {
+        let Some(list) = view.find_child(key) else { continue };
+        if has_exclusions(&list.block, statements, &mut 0) {
+            let message =
+                format!("the exclusions in `{key}` of view `{}` are not imported", format_value(view.arg(1)));
+            let hint =
+                "steerdns serves this view to all clients; to block the excluded queries, use a firewall";
+            diagnostics.push(Diagnostic::warning(list.span.clone(), message).with_hint(hint).omitting(1));
+        }
+    }
+}
+
+/// Returns whether a named.conf address match list rejects some addresses with `!`, directly or through a
+/// nested list or a named ACL.
+///
+/// `acls_followed` counts the named ACLs visited so far, because ACLs can refer to each other.
+fn has_exclusions(list: &[BindStatement], statements: &[BindStatement], acls_followed: &mut usize) -> bool {
+    let mut has_nested_exclusions = false;
+    for element in list {
+        let text = element.args.concat();
+        if text.starts_with('!') && text != "!none" {
+            return true;
+        }
+        // This also matches the addresses that an earlier nested list rejected.
+        if text == "any" {
+            return false;
+        }
+        let acl = statements
+            .iter()
+            .find(|acl| acl.has_keyword("acl") && acl.arg(1) == text)
+            .filter(|_| *acls_followed < MAX_NESTING_DEPTH);
+        *acls_followed += usize::from(acl.is_some());
+        has_nested_exclusions |= has_exclusions(&acl.unwrap_or(element).block, statements, acls_followed);
+    }
+    has_nested_exclusions
 }

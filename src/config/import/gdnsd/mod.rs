@@ -160,6 +160,7 @@ fn build_service(
         owner: entry.owner.clone(),
         span: entry.span.clone(),
         part_spans: Vec::new(),
+        has_omitted_fallback: false,
         policy_name: name,
         ttl_secs: effective_ttl_secs(entry, state_change_secs),
         ecs,

@@ -252,6 +252,7 @@ fn build_zone(
             }
             if let Some(last) = formats.last().filter(|last| is_unsupported_external_name(last, &zone.origin))
             {
+                service.has_omitted_fallback = true;
                 let message = format!(
                     "the CNAME from service `{}` to `{}` is not imported",
                     service.owner,

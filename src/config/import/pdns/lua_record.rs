@@ -34,6 +34,7 @@ pub(super) fn build_service(
         owner: owner.clone(),
         span: entry.span.clone(),
         part_spans: Vec::new(),
+        has_omitted_fallback: false,
         policy_name: owner.to_string().split('.').next().unwrap_or_default().into(),
         ttl_secs: entry
             .ttl

@@ -54,6 +54,7 @@ impl Route53Converter<'_> {
                 ecs: true,
                 sites,
                 rules,
+                has_omitted_fallback: false,
             };
             add_service(&mut services, service, diagnostics);
         }

@@ -36,6 +36,9 @@ const TIME_NAMES: NameGroups = &[
 /// Parts of the names of numeric columns that do not hold an RTT.
 const NON_RTT_NAME_PARTS: &str = "bytes size length status code port duration requesttime responsetime \
                                   timetaken ttfb count requests samples hits asn";
+/// Parts of column names that suggest an RTT. They do not select a column, but confirm one that was chosen by
+/// its place.
+const RTT_NAME_PARTS: [&str; 4] = ["rtt", "roundtrip", "latency", "delay"];
 /// JSON objects whose keys describe the client's connection, unlike those of `upstream`, for example.
 const JSON_CONTAINERS: [&str; 5] = ["request.", "httpRequest.", "jsonPayload.", "connection.", "fields."];
 
@@ -82,6 +85,8 @@ pub(super) enum NameSource {
 pub(super) struct ColumnIndexes {
     address: usize,
     rtt: usize,
+    /// Set if the RTT column was chosen only because it is the last, and its name does not suggest an RTT.
+    pub(super) is_rtt_doubtful: bool,
     /// The unit in the name of the RTT column.
     unit: Option<RttUnit>,
     cluster: Option<usize>,
@@ -259,6 +264,7 @@ impl ColumnIndexes {
         Ok(ColumnIndexes {
             address,
             rtt,
+            is_rtt_doubtful: named_rtt.is_none() && !suggests_rtt(&names[rtt]),
             unit: split_unit(&names[rtt]).1,
             cluster: named_cluster.or(tentative_cluster),
             // If the RTT was found only by its place, a valid cluster must confirm the layout.
@@ -307,6 +313,13 @@ pub(super) fn is_non_rtt_name(name: &str) -> bool {
         true => name.contains("var") || name.contains("upstream"),
         false => NON_RTT_NAME_PARTS.split(' ').any(|part| name.contains(part)),
     }
+}
+
+/// Returns whether a log column's name suggests a round-trip time, as `avg_latency` and `ping` do, or is only
+/// a unit of time, such as `microseconds`.
+fn suggests_rtt(name: &str) -> bool {
+    let name = normalize_name(split_unit(name).0);
+    name.is_empty() || name.starts_with("ping") || RTT_NAME_PARTS.iter().any(|part| name.contains(*part))
 }
 
 /// Finds the access log columns with a well-known name for a field. Each of `groups` is a space-separated

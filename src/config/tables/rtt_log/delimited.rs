@@ -17,6 +17,8 @@ pub(super) struct LogHeader {
     column_count: usize,
     columns: Result<ColumnIndexes, LogLineError>,
     is_exclusive: bool,
+    /// The name of the last column, if it is read as the RTT although the name does not suggest one.
+    pub(super) doubtful_rtt_name: Option<String>,
 }
 
 /// Parses lines without a header, by the keys of their `key=value` pairs and the selected column numbers.
@@ -76,7 +78,9 @@ impl LogHeader {
         let contradicts_standard_format =
             options.columns.has_names() || names.last().is_some_and(|name| is_non_rtt_name(name));
         let is_exclusive = columns.is_err() && contradicts_standard_format;
-        LogHeader { separator, column_count: names.len(), columns, is_exclusive }
+        let is_rtt_doubtful = columns.is_ok_and(|columns| columns.is_rtt_doubtful);
+        let doubtful_rtt_name = names.last().filter(|_| is_rtt_doubtful).map(ToString::to_string);
+        LogHeader { separator, column_count: names.len(), columns, is_exclusive, doubtful_rtt_name }
     }
 
     /// Returns whether this access log header identifies the columns of both the client address and the

@@ -86,6 +86,8 @@ pub struct LogLineParser<'o> {
     resolver: ColumnResolver,
     headerless: HeaderlessParser,
     has_samples: bool,
+    /// The first column that was read as the RTT although its name does not suggest one.
+    doubtful_rtt_name: Option<String>,
 }
 
 impl RttLogSample<'_> {
@@ -106,6 +108,7 @@ impl<'o> LogLineParser<'o> {
             resolver: ColumnResolver::default(),
             headerless: HeaderlessParser::default(),
             has_samples: false,
+            doubtful_rtt_name: None,
         }
     }
 
@@ -122,6 +125,12 @@ impl<'o> LogLineParser<'o> {
     /// Returns the column names that the log used most recently, so that an error message can list them.
     pub fn column_names(&self) -> impl Iterator<Item = &str> {
         self.resolver.names().iter().map(String::as_str).filter(|name| !name.is_empty())
+    }
+
+    /// Returns the name of the first log column that was read as the round-trip time only because it is the
+    /// last in its header, although the name does not suggest a round-trip time.
+    pub fn doubtful_rtt_name(&self) -> Option<&str> {
+        self.doubtful_rtt_name.as_deref()
     }
 
     /// Parses a round-trip time sample from an access log line in any supported format. `wrappers` is the
@@ -173,7 +182,13 @@ impl<'o> LogLineParser<'o> {
         if let Some(header) = &self.header {
             match header.parse_row(line, self.options) {
                 Err(error) if !header.is_exclusive() => first_error = Some(error),
-                parsed => return parsed,
+                Err(error) => return Err(error),
+                Ok(sample) => {
+                    if self.doubtful_rtt_name.is_none() {
+                        self.doubtful_rtt_name.clone_from(&header.doubtful_rtt_name);
+                    }
+                    return Ok(sample);
+                }
             }
         }
         if !self.options.columns.has_numbers() {
