@@ -77,7 +77,9 @@ pub(super) struct WatchdogKeepalive {
 }
 
 impl WatchdogKeepalive {
-    /// Starts pinging systemd's watchdog, if it is enabled.
+    /// Starts a thread that pings systemd's watchdog, if it is enabled, until the returned guard is dropped
+    /// or a time limit passes. This prevents a restart during the part of a handover to a new process in
+    /// which no health checks run.
     pub(super) fn start() -> WatchdogKeepalive {
         let (stop_tx, stop_rx) = mpsc::channel();
         if let Some(timeout) = watchdog_enabled() {

@@ -158,7 +158,8 @@ fn parse_clients(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> 
     Some(ExpectationClients::Matching(from))
 }
 
-/// Parses a list of cluster, node and region selectors, in the syntax that commands use.
+/// Parses a TOML list of selectors, each naming a cluster, node or region as on the command line (`fra`,
+/// `fra/fra-1`, `region:asia`). Reports and skips invalid ones.
 fn parse_selectors(
     value: &ConfigValue<'_>,
     diagnostics: &mut Vec<Diagnostic>,

@@ -21,8 +21,9 @@ pub(crate) fn mask_client_if_privileged(query: &[u8], endpoints: ExchangeEndpoin
     endpoints
 }
 
-/// Returns whether the response to `query` may depend on the client's permissions: `_why` queries, zone
-/// transfers, and any opcode other than QUERY. Returns `None` if the query is malformed.
+/// Returns whether the response to the DNS `query` may depend on the client's permissions: debugging queries
+/// whose first label is `_why`, zone transfers, and any opcode other than QUERY. Returns `None` if the query
+/// is malformed.
 fn is_privileged_query(query: &[u8]) -> Option<bool> {
     const OPCODE_MASK: u8 = 0b0111_1000;
     if query.get(2)? & OPCODE_MASK != 0 {

@@ -114,7 +114,8 @@ impl HandlerPanicLog {
         }
     }
 
-    /// Returns the description of this thread's last handler panic, if its location has not been logged yet.
+    /// Takes the description of this thread's last panic in the DNS query handler, for logging. Returns
+    /// `None` if its source location has been logged before, or too many locations have.
     fn take_new_panic(&self) -> Option<String> {
         let CapturedPanic { location, description } = LAST_PANIC
             .take()

@@ -203,7 +203,8 @@ impl SocketPool {
 }
 
 impl PoolEntry {
-    /// Reads the identity, type and address of `socket`. Fails unless it is a UDP or TCP socket.
+    /// Wraps `socket` for the pool of listening sockets, reading its inode number, type and local address.
+    /// `usage` says whether a listener needs it. Fails unless it is a UDP or TCP socket.
     fn new(socket: Socket, usage: SocketUsage) -> io::Result<PoolEntry> {
         let kind = socket.r#type()?;
         let address =

@@ -83,7 +83,8 @@ impl Server {
         &self.config_rx
     }
 
-    /// Returns a handle for sending requests to the server.
+    /// Returns the handle through which requests such as reloads and node overrides are sent to the running
+    /// server.
     pub fn handle(&self) -> &ServerHandle {
         &self.handle
     }
@@ -116,7 +117,8 @@ impl Server {
         self.handle.context.stats.readiness().mark_shutting_down();
     }
 
-    /// Returns a one-line summary of the server's state.
+    /// Returns a one-line summary for systemd's status display: how many zones are served, how many health
+    /// checks are up, and any problems.
     pub fn status_line(&self) -> String {
         format_status_line(&self.snapshot_cell().load(), &self.handle.context.stats)
     }

@@ -100,6 +100,7 @@ pub type ConfigLoadFn = Arc<dyn Fn(Option<&Path>) -> TrackedLoad + Send + Sync>;
 pub struct StartError(pub String);
 
 impl fmt::Display for StartError {
+    /// Writes the message that says why the server could not start.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
     }

@@ -71,6 +71,7 @@ impl WriteQueue {
 }
 
 impl std::fmt::Debug for StateWriter {
+    /// Formats only the type name, omitting all fields.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("StateWriter").finish_non_exhaustive()
     }
@@ -150,7 +151,8 @@ impl StateWriter {
         self.queue.lock().has_exited
     }
 
-    /// Makes one last attempt to write all pending files, and stops the thread.
+    /// Makes one last attempt to write all pending state files, and waits for the background writer thread to
+    /// exit.
     pub(crate) fn shutdown(&self) {
         self.queue.lock().is_shutting_down = true;
         self.queue.changed.notify_one();
@@ -209,7 +211,8 @@ fn run_writer(queue: &WriteQueue, stats: &ServerStats) {
     }
 }
 
-/// Tries to write a file once, updates the stats and runs the callbacks. Returns whether it succeeded.
+/// Makes one attempt at the queued write `file` of the state file `name`, records the result in `stats`, and
+/// passes it to the waiting callbacks. Returns whether it succeeded.
 fn attempt_write(name: &'static str, file: &mut PendingWrite, stats: &ServerStats) -> bool {
     let result = (file.write)();
     match &result {

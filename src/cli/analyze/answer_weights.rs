@@ -49,7 +49,9 @@ impl AnswerWeights {
         }
     }
 
-    /// Extracts the most recent usable query counts from a server's `status`.
+    /// Extracts from a server's `status` how many queries it has steered to each cluster, for weighting
+    /// traffic predictions. Prefers recent counts to those since startup. Without any counts, clients are
+    /// weighted by address space.
     fn from_status(status: &ServerStatus) -> AnswerWeights {
         if let Some(window) = status.share_window {
             let counts = status.clusters.iter().filter_map(|cluster| {

@@ -27,9 +27,10 @@ pub(crate) struct LiveNotes {
 }
 
 impl LiveNotes {
-    /// Describes `current`, the copy of a running server's state that a prediction starts from. `omitted`
-    /// says what the copy lacks, and `unmatched` has the keys of the clusters with nodes that the server does
-    /// not probe.
+    /// Creates the notes to print with a traffic prediction: which clusters are not fully in rotation in
+    /// `current`, the copy of a running server's state that it starts from, and why it may be inaccurate.
+    /// `omitted` says what the copy lacks, and `unmatched` names the clusters with nodes that the server does
+    /// not health-check.
     pub(super) fn new(
         current: &Snapshot,
         omitted: OmittedState,

@@ -50,8 +50,9 @@ impl SimulationBaseline {
         )
     }
 
-    /// Creates the starting state for failure simulations from the node health and overrides that `publisher`
-    /// has at `now`, with the nodes that `down` selects down as well.
+    /// Creates the starting state for failure simulations from `publisher`, which holds node health and
+    /// operator overrides and derives the routing state from them, at the time `now`. The nodes that `down`
+    /// selects are marked down as well.
     pub(super) fn from_publisher(
         mut publisher: Publisher,
         down: &[NodeSelector],

@@ -28,24 +28,28 @@ impl StoredNodes {
         }
     }
 
-    /// Wraps the nodes that a running server has reported for its clusters with an external inventory.
+    /// Creates the set of discovered nodes to use in a simulation from `memberships`: the node list of each
+    /// cluster that gets its nodes from an external inventory, as reported by a running server.
     pub(crate) fn from_memberships(memberships: Memberships) -> StoredNodes {
         StoredNodes { memberships, error: None }
     }
 
-    /// Returns whether no nodes are stored for any cluster.
+    /// Returns whether there is no stored node list for any cluster that gets its nodes from an external
+    /// inventory.
     pub(crate) fn is_empty(&self) -> bool {
         self.memberships.is_empty()
     }
 
-    /// Returns the compiled configuration `plan` with the stored nodes. A cluster that has an inventory but
-    /// no stored list keeps its placeholder nodes.
+    /// Returns the compiled configuration `plan` with the nodes that a server last discovered from external
+    /// inventories. A cluster that has such an inventory but no stored node list keeps its made-up stand-in
+    /// nodes.
     pub(crate) fn apply_to(&self, plan: &Arc<Plan>) -> Arc<Plan> {
         if self.is_empty() { Arc::clone(plan) } else { plan.with_memberships(&self.memberships) }
     }
 
-    /// Returns lines that say which clusters of the compiled configuration `plan` have a stored list from
-    /// their inventory, and which have none. Returns no lines if no cluster has an inventory.
+    /// Returns lines that say, for the clusters of the compiled configuration `plan` that get their nodes
+    /// from an external inventory, whether a server has stored a node list for them. Returns no lines if
+    /// there is no such cluster.
     pub(crate) fn describe(&self, plan: &Plan) -> Vec<String> {
         let (mut stored, mut missing) = (Vec::new(), Vec::new());
         for cluster in plan.inventory.clusters.iter().filter(|cluster| cluster.discovery.is_some()) {

@@ -156,8 +156,9 @@ fn validate_server_name(name: &str) -> Result<(), String> {
     }
 }
 
-/// Writes this server's fleet credentials to the state directory, first preserving an existing file that is
-/// unreadable.
+/// Writes this server's `credentials` for its fleet (a group of servers that share state) to the state
+/// directory. First preserves an existing file that is unreadable, because it may hold the only copy of the
+/// fleet's CA key.
 fn save_credentials(
     server: &ServerConfig,
     credentials: &FleetCredentials,

@@ -105,7 +105,8 @@ async fn run_listener(listener: TcpListener, address: SocketAddr, mut state: wat
     }
 }
 
-/// Handles one connection as RTMP if it starts with version 3, and as HTTP otherwise.
+/// Serves one connection to a demo mock node: as RTMP if its first byte is 3 (the RTMP version), and as HTTP
+/// otherwise.
 async fn handle_connection(mut stream: TcpStream) -> io::Result<()> {
     let first = stream.read_u8().await?;
     if first == 3 { serve_rtmp(stream).await } else { serve_http(stream).await }

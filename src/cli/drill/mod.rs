@@ -155,7 +155,8 @@ pub(crate) enum DrillError {
 }
 
 impl From<String> for DrillError {
-    /// Wraps an error message as `DrillError::Failed`.
+    /// Wraps an error message as `DrillError::Failed`, so that `?` can turn a string error into the error of
+    /// a failover drill.
     fn from(message: String) -> DrillError {
         DrillError::Failed(message)
     }

@@ -173,7 +173,8 @@ struct StopSignals {
 }
 
 impl StopSignals {
-    /// Installs handlers for SIGINT and SIGTERM, which then no longer end the process.
+    /// Creates a listener for requests to stop a live failover drill. Installs handlers for SIGINT and
+    /// SIGTERM, which then no longer end the process.
     fn new() -> Result<StopSignals, String> {
         let signal_error = |error: io::Error| format!("cannot install signal handlers: {error}");
         let listen = |kind| signal(kind).map_err(signal_error);

@@ -148,7 +148,8 @@ impl LiveDrillReport {
         }
     }
 
-    /// Formats the report for a terminal.
+    /// Formats the results of a live failover drill for a terminal: the failed nodes, the measurements, and
+    /// whether the drill passed or why it failed.
     pub(crate) fn to_text(&self) -> String {
         let mut out = format!("live drill: {}\n", self.kill.join(", "));
         for (label, value) in self.labeled_measurements() {

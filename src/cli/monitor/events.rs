@@ -63,8 +63,8 @@ impl EventsArgs {
         }
     }
 
-    /// Streams events from the request `path` and prints them, reconnecting as needed, until standard output
-    /// is closed.
+    /// Streams the server's events from the request `path` on its control `socket` and prints them,
+    /// reconnecting as needed, until standard output is closed.
     async fn follow_events(&self, socket: &Path, mut path: String) -> Result<(), String> {
         let (mut is_stdout_open, mut has_received) = (true, false);
         while is_stdout_open {

@@ -65,7 +65,8 @@ impl NodesArgs {
     }
 }
 
-/// Formats `rows` as the table that `steerdns nodes` prints, under [`TABLE_HEADER`].
+/// Formats `rows`, the health check results of nodes, as the aligned table that `steerdns nodes` prints,
+/// under the column titles in [`TABLE_HEADER`].
 fn format_node_table(rows: Vec<Vec<String>>) -> String {
     let rows: Vec<_> = std::iter::once(TABLE_HEADER.map(str::to_owned).to_vec()).chain(rows).collect();
     format_table(&rows, is_color_enabled()).join("\n") + "\n"

@@ -29,8 +29,8 @@ pub(crate) fn json_array<'v>(json: &'v Value, key: &str) -> &'v [Value] {
     json[key].as_array().map_or(&[], Vec::as_slice)
 }
 
-/// Returns how many DNS answers the server has given with each cluster, by cluster name, whatever the reason
-/// the cluster was chosen.
+/// Returns how many DNS answers have sent clients to each cluster, by cluster name, whatever the reason the
+/// cluster was chosen.
 pub(crate) fn answer_counts(status: &ServerStatus) -> BTreeMap<&str, u64> {
     let mut counts = BTreeMap::new();
     for row in &status.answers_by_cluster {
@@ -197,8 +197,8 @@ pub(crate) fn problem_rows(status: &ServerStatus) -> Vec<Vec<String>> {
     truncate_rows(status.problems().iter().map(row).collect(), "steerdns status --format json")
 }
 
-/// Truncates `rows` to the maximum, and adds a row that counts the rest and names the `command` that lists
-/// them all.
+/// Truncates the `rows` of a status table to `MAX_ROWS`, and adds a row that counts the rest and names the
+/// `command` that lists them all.
 fn truncate_rows(mut rows: Vec<Vec<String>>, command: &str) -> Vec<Vec<String>> {
     if rows.len() > MAX_ROWS {
         let more = format!("and {} more (run `{command}` for the full list)", rows.len() - MAX_ROWS);

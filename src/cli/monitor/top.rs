@@ -103,7 +103,8 @@ struct QuitListener {
 }
 
 impl QuitListener {
-    /// Spawns a thread that reads standard input, and installs handlers for SIGINT, SIGTERM and SIGHUP.
+    /// Creates a listener for requests to quit `steerdns top`, by key or by signal. Spawns a thread that
+    /// reads standard input, and installs handlers for SIGINT, SIGTERM and SIGHUP.
     fn new() -> Result<QuitListener, String> {
         let (key_tx, keys) = mpsc::unbounded_channel();
         std::thread::spawn(move || {

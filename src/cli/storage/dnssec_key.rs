@@ -225,7 +225,7 @@ impl ManagedZone {
     }
 }
 
-/// Formats a table of the zones' keys, with the role and rollover state of each.
+/// Formats a table of the DNSSEC keys of `zones`, with the role (KSK, ZSK or CSK) and rollover state of each.
 fn list_keys(zones: &[ManagedZone]) -> Result<String, String> {
     let now = unix_now().as_secs();
     let mut rows =

@@ -79,7 +79,7 @@ impl ControlClient {
         Ok(control::socket_path(&server.state))
     }
 
-    /// Sends a GET request, and returns the reply.
+    /// Sends a GET request for `path` to the running server's control socket, and returns the reply body.
     pub(crate) fn get(&self, path: &str) -> Result<String, ControlError> {
         self.send_request("GET", path, String::new())
     }
@@ -98,7 +98,8 @@ impl ControlClient {
             .map_err(|error| ControlError::from_call(&socket, error))
     }
 
-    /// Sends a GET request, and parses the reply as untyped JSON.
+    /// Sends a GET request for `path` to the running server's control socket, and parses the reply as untyped
+    /// JSON.
     pub(crate) fn get_json(&self, path: &str) -> Result<Value, String> {
         self.get_typed(path)
     }

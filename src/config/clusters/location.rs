@@ -46,8 +46,8 @@ pub(crate) fn parse_location(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diag
     validate_coordinates(lat, lon, format_point).map_err(report).ok()
 }
 
-/// Returns a note if `text`, the string in the TOML `value`, is located in `city` only because its spelling
-/// is similar, and really names a place elsewhere.
+/// Returns a note if `text`, the location in the TOML `value`, really names a place far from `city`, but is
+/// read as `city` because of its similar spelling, for compatibility with earlier releases.
 fn lint_misread_city(value: &ConfigValue<'_>, text: &str, city: &DataCenterCity) -> Option<Diagnostic> {
     let named = places::find_place(text).city()?;
     (named.point().distance_km(city.point()) > MISREAD_KM).then(|| {

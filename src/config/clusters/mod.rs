@@ -101,13 +101,14 @@ pub struct RawCluster {
 
 impl RawCluster {}
 
-/// Parses clusters.toml.
+/// Parses clusters.toml, which defines the clusters (groups of servers), their health checks and the steering
+/// policies. Adds any errors to `diagnostics`.
 pub fn parse_clusters_config(source: &Arc<SourceFile>, diagnostics: &mut Vec<Diagnostic>) -> ClustersConfig {
     let (file, parse_status) = parse_document(source, &schema::CLUSTERS, diagnostics, parse_root_table);
     ClustersConfig { parse_status, ..file }
 }
 
-/// Returns the empty configuration that is used when clusters.toml does not exist.
+/// Returns the configuration without any clusters that is used when clusters.toml does not exist.
 pub(crate) fn missing_clusters_config() -> ClustersConfig {
     let empty = Arc::new(SourceFile { path: schema::CLUSTERS.name.into(), text: String::new() });
     ClustersConfig { exists: false, ..parse_clusters_config(&empty, &mut Vec::new()) }

@@ -32,7 +32,8 @@ const MULTILINE_QUOTES: [&str; 2] = ["\"\"\"", "'''"];
 pub(super) struct SecretSpans(Vec<Range<usize>>);
 
 impl SecretSpans {
-    /// Finds all possible secrets in a file.
+    /// Finds the byte ranges of all possible secrets in a configuration file, such as secret settings and the
+    /// credentials and query strings of URLs, so that diagnostics can mask them when they quote the file.
     pub(super) fn scan(source: &SourceFile) -> SecretSpans {
         let mut toml = is_toml(source).then(TomlSecretScanner::default);
         let (mut ranges, mut start): (Vec<Range<usize>>, _) = (Vec::new(), 0);

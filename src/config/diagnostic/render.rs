@@ -56,7 +56,8 @@ pub fn render_diagnostics(diagnostics: &[Diagnostic], format: DiagnosticFormat) 
     out
 }
 
-/// Returns the errors that [`render_diagnostics`] would show, in the same order.
+/// Returns the diagnostics of error severity that [`render_diagnostics`] would show: sorted by file and
+/// position, without duplicates, and cut off at the display limit.
 pub fn rendered_errors(diagnostics: &[Diagnostic]) -> Vec<&Diagnostic> {
     let mut shown = within_render_limit(&sort_and_dedup(diagnostics));
     shown.retain(|diagnostic| diagnostic.severity == Severity::Error);
@@ -114,7 +115,8 @@ struct SpanLocator<'i> {
 }
 
 impl<'i> SpanLocator<'i> {
-    /// Returns the line index of `source`, building it on first use.
+    /// Returns the index that converts byte offsets in the file `source` to lines and columns, building it on
+    /// first use.
     fn line_index(&mut self, source: &'i Arc<SourceFile>) -> &LineIndex<'i> {
         self.lines.entry(Arc::as_ptr(source)).or_insert_with(|| LineIndex::new(&source.text))
     }

@@ -72,7 +72,7 @@ impl SyntaxReport {
         SyntaxReport { diagnostics, invalid_lines }
     }
 
-    /// Returns whether the line with this index has a syntax error.
+    /// Returns whether the TOML file has a syntax error on the line with the zero-based index `line`.
     pub(crate) fn has_error_on_line(&self, line: usize) -> bool {
         self.invalid_lines.binary_search(&line).is_ok()
     }
@@ -83,8 +83,8 @@ fn error_offset(error: &Error) -> usize {
     error.span().map_or(0, |span| span.start)
 }
 
-/// Returns the offset of the unclosed `[` that caused `error`, if any: either the file ends inside the list,
-/// or a line inside it assigns a key.
+/// Returns the byte offset in `text` of the unclosed `[` that caused the TOML syntax `error` on the line with
+/// index `line`, if any: either the file ends inside the list, or that line is inside it and assigns a key.
 fn find_unclosed_list_for_error(
     text: &str,
     lines: &LineIndex<'_>,
@@ -121,8 +121,8 @@ fn find_last_open_bracket(text: &str) -> Option<usize> {
     open.pop()
 }
 
-/// Returns the length of the string or comment at the start of `text`. An unterminated single-line string
-/// ends at the end of its line.
+/// Returns the length in bytes of the TOML string or comment at the start of `text`. An unterminated
+/// single-line string ends at the end of its line.
 fn string_or_comment_len(text: &[u8]) -> usize {
     let quote = text[0];
     let end: &[u8] = match text {
@@ -138,8 +138,8 @@ fn string_or_comment_len(text: &[u8]) -> usize {
     (offset + end.len()).min(text.len())
 }
 
-/// Returns the unquoted IP address around `offset`, if any. The parser treats it as a number or a time, and
-/// fails in the middle of it.
+/// Returns the unquoted IP address around byte `offset` in the TOML `text`, if any. The TOML parser treats it
+/// as a number or a time, and fails in the middle of it.
 fn find_unquoted_address(text: &str, offset: usize) -> Option<&str> {
     let is_part = |c: char| c.is_ascii_hexdigit() || ".:/".contains(c);
     let token = &text[text.get(..offset)?.trim_end_matches(is_part).len()..];
@@ -149,8 +149,9 @@ fn find_unquoted_address(text: &str, offset: usize) -> Option<&str> {
     is_address.then_some(token)
 }
 
-/// Returns the line's value if it is an unquoted word or is in curly quotes. The parser's own message is
-/// misleading here: it treats `info` as a number and `tcp` as `true`.
+/// Returns the value on a TOML `key = value` line if it is an unquoted word or is in curly quotes, so that a
+/// hint can suggest proper quotes. The TOML parser's own message is misleading here: it treats `info` as a
+/// number and `tcp` as `true`.
 fn find_unquoted_value(line: &str) -> Option<&str> {
     const CURLY: [char; 6] = ['“', '”', '„', '‘', '’', '‚'];
     let (_, value) = line.split_once('=')?;
@@ -162,8 +163,8 @@ fn find_unquoted_value(line: &str) -> Option<&str> {
     (is_curly && !token.contains('"') || is_word && !["true", "false"].contains(&token)).then_some(token)
 }
 
-/// Returns the first invisible character of a line outside strings and comments. The parser reports control
-/// characters itself.
+/// Returns the first invisible character, such as a zero-width space, outside the strings and comments of a
+/// TOML `line`, with its classification. Skips control characters, which the TOML parser reports itself.
 fn find_invisible_char(line: &str) -> Option<(char, ConfusableChar)> {
     let mut offset = 0;
     while let Some(character) = line.get(offset..)?.chars().next() {
@@ -182,8 +183,9 @@ fn find_invisible_char(line: &str) -> Option<(char, ConfusableChar)> {
     None
 }
 
-/// Returns the part of `value`, found at `offset` in `text`, that is safe to show in a hint. Returns `…` if
-/// its key is unknown, or if the key, an enclosing key or the table may contain a secret.
+/// Returns the part of `value`, found at `offset` in the TOML document `text`, that is safe to show in a
+/// syntax error's hint. Returns `…` if its key is unknown, or if the key, an enclosing key or the table may
+/// contain a secret.
 fn redact_value<'t>(text: &str, offset: usize, value: &'t str) -> Cow<'t, str> {
     let before = &text[..offset];
     let key = before.rsplit_once('=').and_then(|(before, _)| is_secret_key(trailing_key(before)));
@@ -285,7 +287,8 @@ fn drop_errors_in_duplicate_tables(errors: &mut Vec<(usize, &Error)>, lines: &Li
     });
 }
 
-/// Returns the span of the first definition of the key or header that is repeated at `duplicate_offset`.
+/// Returns the byte range of the first definition of `key`, a TOML key or table header that is repeated at
+/// `duplicate_offset` in `source`, or `None` if it is not found. `root` is the partially parsed document.
 fn find_first_definition(
     source: &SourceFile,
     lines: &LineIndex<'_>,

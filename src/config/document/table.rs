@@ -107,7 +107,8 @@ impl<'d> TableReader<'d> {
         value
     }
 
-    /// Reports a missing key, unless the file has syntax errors that may hide it.
+    /// Reports an error that this TOML table lacks the required key `name`, unless the file has syntax errors
+    /// that may hide the key.
     pub(crate) fn report_missing(&self, name: &str, diagnostics: &mut Vec<Diagnostic>) {
         if self.document.parse_status == ParseStatus::Partial {
             return;
@@ -212,7 +213,8 @@ impl<'d> TableReader<'d> {
         Some(variant)
     }
 
-    /// Takes a nested table, if present. `title` names it in diagnostics.
+    /// Consumes the nested TOML table `name`, and returns a reader for it, which diagnostics call `title`.
+    /// Returns `None` if it is absent or, with an error, if it is not a table.
     pub(crate) fn take_table(
         &mut self,
         name: &'static str,
@@ -308,7 +310,8 @@ impl<'d> TableReader<'d> {
         }
     }
 
-    /// Reports every key that has not been taken as an error.
+    /// Finishes reading this TOML table, and reports an error for each key that the parser has not consumed:
+    /// it is unknown, or not valid for the table's `kind`.
     pub(crate) fn finish(self, diagnostics: &mut Vec<Diagnostic>) {
         let has_kinds = self.schema.all_keys().any(|key| key.name == "kind");
         let mut known_keys: Vec<&str> = self.schema.keys_for_kind(self.kind).map(|key| key.name).collect();

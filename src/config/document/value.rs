@@ -351,7 +351,7 @@ impl<'d> ConfigValue<'d> {
         SpannedValue { value: self.key.into(), span: self.key_span.clone() }
     }
 
-    /// Parses a string, and reports an error unless it is a single LDH label.
+    /// Parses a string, and reports an error unless it is a single DNS label of letters, digits and hyphens.
     pub(crate) fn parse_label(&self, diagnostics: &mut Vec<Diagnostic>) -> Option<SpannedValue<Arc<str>>> {
         let text = self.parse_string(diagnostics)?;
         if let Some(problem) = invalid_key_reason(text) {

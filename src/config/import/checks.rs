@@ -203,7 +203,8 @@ impl OutputChecks {
     }
 }
 
-/// Returns a copy of `check` whose interval, timeout and `fall` are at most the given values.
+/// Returns a copy of the health `check` whose interval, timeout and `fall` (the number of failures that mark
+/// a node down) are at most the given values.
 fn cap_timing(check: &HealthCheck, (interval, timeout, fall): ProbeTiming) -> HealthCheck {
     HealthCheck {
         interval: interval.min(check.interval),

@@ -74,8 +74,9 @@ pub(super) fn render_zone_toml(
     out
 }
 
-/// Renders steerdns.toml. `databases` holds each GeoIP database and whether it exists on this machine. If one
-/// exists, the built-in table stays off, so that clients are located as they were by the source.
+/// Renders the steerdns.toml that an import generates, with `banner` in its header comment. `databases` holds
+/// the path of each GeoIP database of the old nameserver, and whether it exists on this machine. If one
+/// exists, the built-in country table stays off, so that clients are located as before.
 pub(super) fn render_server_toml(databases: &[(PathBuf, bool)], banner: &str) -> String {
     let mut out = format!(
         "# Server configuration. {banner}\n# Run `steerdns check` to validate it.\n\n\

@@ -19,8 +19,8 @@ use steerdns_core::steering::service::GENERATED_LABEL;
 use steerdns_core::steering::slots::SHARE_BUCKETS;
 use steerdns_core::topology::cluster::IpFamily;
 
-/// Returns whether a service sends some clients to a host name, and therefore answers all clients with a
-/// CNAME.
+/// Returns whether an imported `service` (a name whose answer depends on the client) sends some clients to a
+/// host name, such as a CDN's, and therefore answers all clients with a CNAME.
 fn has_external_target(service: &ImportedService) -> bool {
     service.sites.iter().any(|site| site.target().is_some())
 }
@@ -221,8 +221,9 @@ fn has_negligible_weight(weights: &[u32]) -> bool {
     weights.iter().any(|weight| *weight > 0 && u64::from(*weight) * u64::from(SHARE_BUCKETS) * 2 < sum)
 }
 
-/// Converts weights to tenths of a percent that add up to 100%. Only a weight of 0 gets no share, unless all
-/// weights are 0.
+/// Converts load balancing `weights` to shares of the traffic, in tenths of a percent, that add up to 100%.
+/// Every nonzero weight gets at least 0.1%. A weight of 0 gets nothing, except that the traffic is split
+/// evenly if all weights are 0.
 fn weights_to_shares(weights: &[u32]) -> Vec<u16> {
     let all_zero = weights.iter().all(|weight| *weight == 0);
     let weights: Vec<f64> =

@@ -8,8 +8,8 @@ use steerdns_core::health::check::{CheckKind, CheckTlsConfig, HttpCheck, HttpMet
 /// The default of `expires_within`, so the key is omitted from the output.
 const DEFAULT_EXPIRES_WITHIN: std::time::Duration = std::time::Duration::from_secs(14 * 86_400);
 
-/// Returns the check that requests `url`, and its port, or `None` if it is not an HTTP or HTTPS URL. `status`
-/// is the expected range.
+/// Returns an HTTP(S) health check that requests `url`, and its port, or `None` if it is not an HTTP or HTTPS
+/// URL. `status` is the expected range of status codes, and `body` the expected text.
 pub(super) fn check_from_url(url: &str, status: (u16, u16), body: Option<&str>) -> Option<(CheckKind, u16)> {
     let url = Url::parse(url).ok().filter(|url| matches!(url.scheme(), "http" | "https"))?;
     let path = &url[Position::BeforePath..Position::AfterQuery];

@@ -85,7 +85,8 @@ impl ImportLedger {
         self.trees.borrow_mut().push((root.clone(), rules));
     }
 
-    /// Collects the unread parts of all registered source files, and releases the files.
+    /// Finishes tracking the imported files, and returns the settings in them that the importer never read,
+    /// so that they can be reported as not imported. Releases the files.
     pub(super) fn close(&self) -> LedgerBalance {
         let mut balance = LedgerBalance::default();
         for (root, rules) in self.trees.take() {

@@ -176,7 +176,7 @@ impl ImportedSite {
 }
 
 impl ImportedNode {
-    /// Creates a node with one address and weight 1.
+    /// Creates an imported node (a server to send clients to) with one address and weight 1.
     pub(super) fn new(name: impl Into<String>, address: IpAddr) -> ImportedNode {
         ImportedNode {
             name: name.into(),

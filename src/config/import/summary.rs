@@ -38,7 +38,9 @@ pub(super) struct ServiceSource {
 }
 
 impl ServiceSource {
-    /// Collects the source locations of `service`, its parts, its health checks and its hostname targets.
+    /// Collects the locations in the imported files that define `service` (a name whose answer depends on the
+    /// client), including its pools, further records, health checks and host name targets. The import summary
+    /// uses them to find the diagnostics that concern the service.
     pub(super) fn new(service: &ImportedService) -> ServiceSource {
         let mut spans = vec![service.span.clone()];
         spans.extend_from_slice(&service.part_spans);
@@ -59,11 +61,12 @@ impl ServiceSource {
 }
 
 impl ImportSummary {
-    /// Summarizes an import from the `zones` and `services` that it wrote, the parts of the source that were
-    /// not consumed (`balance`), and all its `diagnostics`.
+    /// Counts how much of another DNS product's configuration was imported exactly, approximated or left out,
+    /// from the `zones` and `services` (steered names) that the import wrote, the settings that it never read
+    /// (`balance`), and all its `diagnostics`.
     ///
-    /// A service is approximated if a diagnostic is marked with its name or points to its definition, or if
-    /// its definition has an unread part.
+    /// A service counts as approximated if a diagnostic is marked with its name or points to its definition,
+    /// or if its definition has an unread part.
     pub(super) fn new(
         zones: &[&ImportedZone],
         services: &[ServiceSource],

@@ -57,7 +57,8 @@ pub fn parse_target_groups(bytes: &[u8], syntax: TargetListSyntax) -> Result<Vec
     Ok(entries)
 }
 
-/// Returns a document's UTF-8 text without its byte order mark, or says what the document is instead.
+/// Returns `bytes`, a list of Prometheus target groups, as UTF-8 text without a byte order mark. The error
+/// says what the document is instead, such as binary data, an HTML page or empty.
 fn decode_text(bytes: &[u8]) -> Result<&str, String> {
     // The parser's messages for a web page and an error response suit an API better than download advice.
     let is_response = |kind: &FileKind| matches!(kind, FileKind::WebPage | FileKind::DownloadError);

@@ -78,7 +78,8 @@ fn not_served_reason(
     })
 }
 
-/// Removes addresses that a node cannot have, such as the `0.0.0.0` that some sources use to block clients.
+/// Removes unusable addresses (unspecified, multicast, broadcast or IPv4-mapped) from the nodes of an
+/// imported `service`, with a warning for each. Some DNS products use `0.0.0.0` to block clients.
 fn drop_invalid_addresses(service: &mut ImportedService, diagnostics: &mut Vec<Diagnostic>) {
     let is_usable = |address: &IpAddr| match address {
         IpAddr::V4(v4) => !v4.is_unspecified() && !v4.is_multicast() && !v4.is_broadcast(),

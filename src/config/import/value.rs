@@ -43,7 +43,8 @@ pub(super) struct SourceEntry {
 }
 
 impl SourceValue {
-    /// Creates a value that has not been consumed.
+    /// Creates a value (a scalar, list or table) found at `span` in an imported file. It starts out unread,
+    /// so it is reported as not imported unless the importer uses it.
     pub(super) fn new(span: SourceSpan, content: SourceContent) -> SourceValue {
         SourceValue { span, content, is_read: Rc::default() }
     }
@@ -67,7 +68,8 @@ impl SourceValue {
         SourceValue::new(self.span.clone(), content)
     }
 
-    /// Consumes a scalar and returns its text. Returns `None` for a list, a table or null.
+    /// Returns the text of this scalar from an imported file, and marks it as read so that it is not reported
+    /// as not imported. Returns `None` for a list, a table or null.
     pub(super) fn as_str(&self) -> Option<&str> {
         self.peek_text().inspect(|_| self.is_read.set(true))
     }
@@ -223,7 +225,8 @@ impl SourceValue {
         SourceValue::new(span.clone(), content)
     }
 
-    /// Removes keys with a null value, at any depth. SDKs write `null` where the CLI omits the key.
+    /// Removes the keys with a null value from this imported value, at any depth. Cloud SDKs write `null`
+    /// where the provider's CLI omits the key.
     pub(super) fn remove_null_entries(&mut self) {
         match &mut self.content {
             SourceContent::List(elements) => elements.iter_mut().for_each(SourceValue::remove_null_entries),

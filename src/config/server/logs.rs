@@ -22,7 +22,8 @@ pub struct LogConfig {
 }
 
 impl Default for LogConfig {
-    /// Returns the defaults from the schema of steerdns.toml.
+    /// Returns the logging settings that apply if steerdns.toml has no `[log]` table, taken from the file's
+    /// schema.
     fn default() -> LogConfig {
         let empty = Arc::new(SourceFile { path: schema::SERVER.name.into(), text: String::new() });
         parse_document(&empty, &schema::SERVER, &mut Vec::new(), |mut root, diagnostics| {

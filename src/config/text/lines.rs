@@ -37,7 +37,8 @@ pub(crate) struct LineColumn {
 }
 
 impl<'t> LineIndex<'t> {
-    /// Indexes the lines of `text`.
+    /// Builds an index of where each line of `text` starts, for converting byte offsets to line and column
+    /// numbers.
     pub(crate) fn new(text: &'t str) -> LineIndex<'t> {
         let newlines = text.bytes().enumerate().filter(|(_, byte)| *byte == b'\n');
         let starts = std::iter::once(0).chain(newlines.map(|(offset, _)| offset + 1)).collect();

@@ -39,7 +39,8 @@ pub(super) struct DiagnosticCollector<'a> {
 }
 
 impl<'a> DiagnosticCollector<'a> {
-    /// Creates a collector that appends to `diagnostics`. Existing entries do not count toward its limits.
+    /// Creates a collector that appends a zone file's errors, warnings and notes to `diagnostics`, up to a
+    /// limit for each severity. Existing entries do not count toward the limits.
     pub(super) fn new(diagnostics: &'a mut Vec<Diagnostic>) -> DiagnosticCollector<'a> {
         DiagnosticCollector { diagnostics, counts: [0; SEVERITIES.len()], causes: Vec::new() }
     }

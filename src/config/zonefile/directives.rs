@@ -93,8 +93,9 @@ impl ZoneParser<'_> {
         Ok(origin)
     }
 
-    /// Parses the file that `$INCLUDE` names, enforcing the limits on depth and file count and rejecting
-    /// cycles.
+    /// Parses the file that an `$INCLUDE` directive names in `path`, enforcing the limits on depth and file
+    /// count and rejecting cycles. `origin` is that file's initial origin, and `owner` is the name that an
+    /// indented first record inherits.
     fn include_file(
         &mut self,
         source_text: &SourceText<'_>,

@@ -19,7 +19,9 @@ fn skip_ttl_and_class(text: &str, tokens: &[ZoneToken], header_start: usize) -> 
         .filter(|index| tokens[*index].is_unquoted())
 }
 
-/// Removes an aging timestamp such as `[AGE:3687212]` from `tokens`, and returns a note about it.
+/// Removes a Windows DNS aging timestamp such as `[AGE:3687212]` from `tokens`, a record in the zone file
+/// `text`, and returns a note about it. `header_start` is the index of the first token after the owner.
+/// Returns `None` if there is no timestamp.
 pub(super) fn strip_timestamp(
     text: &str,
     tokens: &mut Vec<ZoneToken>,

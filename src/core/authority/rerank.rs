@@ -260,9 +260,9 @@ impl Reranker {
         Some(balancer.step(&input, elapsed))
     }
 
-    /// Builds the adjusted cluster preference lists that the query path reads, by service group. Combines
-    /// `penalized`, the lists reordered for path quality, with the load balancer's choice of where in each
-    /// list clients start.
+    /// Builds the adjusted cluster preference lists that the query path reads, for each group of identically
+    /// steered services. Combines `penalized`, the lists reordered for degraded network paths, with the load
+    /// balancer's choice of which cluster in each list clients try first.
     fn build_reranked_groups(&self, plan: &Plan, penalized: Vec<Vec<PenalizedList>>) -> Vec<RerankedGroup> {
         let table = self.balancer.as_ref().map(LoadBalancer::table);
         let mut row = 0;
@@ -430,7 +430,8 @@ fn group_policy<'p>(plan: &'p Plan, group: &ServiceGroup) -> &'p Policy {
     &plan.policies[usize::from(service.policy.0)]
 }
 
-/// Returns the distinct cluster preference lists that the clients of a service group are mapped to.
+/// Returns the distinct cluster preference lists (clusters ordered best first) that clients are mapped to for
+/// `group`, a set of identically steered services.
 fn group_lists<'p>(plan: &'p Plan, group: &ServiceGroup) -> &'p [RankedList] {
     &plan.maps[usize::from(group.map)].policy_map.lists
 }
@@ -450,8 +451,9 @@ pub(crate) fn has_same_lists(a: &Plan, b: &Plan) -> bool {
         && a.groups.iter().zip(&b.groups).all(is_same)
 }
 
-/// Computes each cluster preference list's share of all demand, by service group: the list's share of the
-/// clients times its group's share of demand. The weights add up to 1.
+/// Computes the fraction of all demand that comes from the clients with each cluster preference order,
+/// indexed by group of identically steered services and then by order. Each weight is the order's share of
+/// the group's clients times the group's share of demand. The weights add up to 1.
 fn compute_list_weights(plan: &Plan) -> Vec<Vec<f64>> {
     let total: f64 = plan.groups.iter().map(|group| group.demand).sum();
     let group_weights = |group: &ServiceGroup| {

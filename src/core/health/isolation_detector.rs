@@ -153,8 +153,9 @@ impl IsolationDetector {
         self.since.is_some() || is_majority(failing_canaries) || is_majority(unsent)
     }
 
-    /// Decides from `signals` whether this server's own network is causing probes to fail, and returns
-    /// whether to freeze the health verdicts at their last values or to thaw them.
+    /// Decides whether this server's own network is causing probes to fail, from `signals`: how many nodes
+    /// and reference addresses fail, and how many probes cannot be sent. Returns whether to freeze the nodes'
+    /// health verdicts at their last values, release them, or do nothing.
     pub(crate) fn evaluate(
         &mut self,
         config: &IsolationConfig,

@@ -80,18 +80,21 @@ impl TargetVote {
         }
     }
 
-    /// Returns whether the node has asked not to receive new clients.
+    /// Returns whether this health vote from a nameserver says that the node has asked not to receive new
+    /// clients.
     pub(crate) fn is_draining(self) -> bool {
         self.drain_flag && self.status != VoteStatus::HeldDown
     }
 
-    /// Returns whether the node fails most of its probes but passes some.
+    /// Returns whether this health vote from a nameserver says that the node fails most of its probes but
+    /// passes some.
     pub(crate) fn is_mostly_failing(self) -> bool {
         self.drain_flag && self.status == VoteStatus::HeldDown
     }
 
     /// Encodes this nameserver's vote on an address's health as one letter: `u` (up), `d` (down), `h` (held
-    /// down) or `n` (no vote). It is in upper case if the node has asked for no new clients.
+    /// down although its probes succeed) or `n` (no vote). Upper case means that the node has asked for no
+    /// new clients, except that `H` means that it fails most of its probes.
     fn to_letter(self) -> char {
         let letter = match self.status {
             VoteStatus::Abstain => 'n',
@@ -102,7 +105,10 @@ impl TargetVote {
         if self.drain_flag { letter.to_ascii_uppercase() } else { letter }
     }
 
-    /// Decodes the letter that `to_letter` produces.
+    /// Decodes a nameserver's vote on an address's health from one letter: `u` (up), `d` (down), `h` (held
+    /// down although its probes succeed) or `n` (no vote). Upper case means that the node has asked for no
+    /// new clients, except that `H` means that it fails most of its probes. Returns `None` for any other
+    /// letter.
     fn from_letter(letter: char) -> Option<TargetVote> {
         let status = match letter.to_ascii_lowercase() {
             'n' => VoteStatus::Abstain,
@@ -157,7 +163,9 @@ impl ClusterVotes {
         text
     }
 
-    /// Parses the output of [`ClusterVotes::encode`]. Returns `None` for any other text.
+    /// Parses a nameserver's health votes on one cluster from the text that [`ClusterVotes::encode`]
+    /// produces: a hex fingerprint of the probed addresses, run-length encoded vote letters such as `u598d2`,
+    /// and optionally a hash per address. Returns `None` for any other text.
     pub fn parse(text: &str) -> Option<ClusterVotes> {
         let parse_hash = |hex: &str| u64::from_str_radix(hex, 16).ok();
         let mut fields = text.split(' ');

@@ -55,8 +55,9 @@ impl StallDetector {
         self.last_heartbeat = None;
     }
 
-    /// Returns the total duration of all stalls. This includes one that has just ended, since a probe may
-    /// resume before the heartbeat does.
+    /// Returns the total duration of all stalls (periods in which this process could not run). This includes
+    /// one that has just ended, since a health probe may resume before the periodic heartbeat that detects
+    /// stalls does.
     pub fn total_stall_time(&mut self, now: Instant) -> Duration {
         self.record_gap(now);
         self.total

@@ -200,8 +200,8 @@ impl VerdictTracker {
         self.partial_failures.failing_since().filter(|_| self.is_passing())
     }
 
-    /// Returns whether the address passes some health probes but fails most. See
-    /// [`PartialFailureTracker::is_mostly_failing`].
+    /// Returns whether the probed address currently passes its health probes, but half of its recent ones
+    /// failed between successes and it has not been healthy since.
     pub(crate) fn is_mostly_failing(&self) -> bool {
         self.partial_failures.is_mostly_failing() && self.is_passing()
     }

@@ -200,7 +200,8 @@ impl HealthTable {
         &self.entry(id).target
     }
 
-    /// Returns a probed address's health status: this server's own probe state and the verdict in effect.
+    /// Returns the health of the probed address `id`: both the state of this server's own probes and the
+    /// verdict (such as up or down) that DNS responses use.
     pub fn status(&self, id: TargetId) -> &TargetVerdict {
         &self.entry(id).status
     }
@@ -248,8 +249,9 @@ impl HealthTable {
         self.entry(id).is_starting()
     }
 
-    /// Returns which of a cluster's addresses in `family` have not passed `check` since they were added, as a
-    /// mask in which bit n is the nth address. `checks` is the plan's list of checks, which `check` indexes.
+    /// Returns which of a cluster's addresses in `family` have not passed the health check `check` since they
+    /// were added, as a mask in which bit n is the nth address. `check` is an index into `checks`, the list
+    /// of all configured health checks.
     pub(crate) fn never_up_members(
         &self,
         checks: &[Arc<HealthCheck>],
@@ -307,8 +309,9 @@ impl HealthTable {
         }
     }
 
-    /// Stops excusing this nameserver's failed probes of the address `id` as a node that is still booting, if
-    /// other nameservers saw the node come up long enough ago for the local probes to have confirmed that.
+    /// Ends the grace period in which this nameserver's failed probes of the address `id` are ignored because
+    /// its node may still be booting. Does nothing until other nameservers saw the node come up long enough
+    /// ago for the local probes to have confirmed that.
     pub(crate) fn expire_startup_grace(&mut self, id: TargetId, now: Instant) {
         let entry = &mut self.entries[id.0 as usize];
         if matches!(entry.first_success, FirstSuccess::SeenByPeers(deadline) if deadline <= now) {
@@ -323,8 +326,8 @@ impl HealthTable {
     }
 
     /// Returns the health verdict of `check` on each of a cluster's node addresses in `family`, in the order
-    /// of [`Cluster::members`](crate::topology::cluster::Cluster::members). `checks` is the plan's list of
-    /// checks, which `check` indexes.
+    /// of [`Cluster::members`](crate::topology::cluster::Cluster::members). `check` is an index into
+    /// `checks`, the list of all configured health checks.
     pub(crate) fn pool_verdicts(
         &self,
         checks: &[Arc<HealthCheck>],
@@ -422,7 +425,7 @@ impl HealthTable {
     }
 
     /// Returns this nameserver's own view of a probed address's health, as the vote that it shares with the
-    /// other nameservers. It abstains while a node from an inventory is booting.
+    /// other nameservers. It abstains while a node that service discovery has added is still booting.
     pub(crate) fn local_vote(&self, target: TargetId) -> TargetVote {
         let entry = self.entry(target);
         if entry.is_starting() {

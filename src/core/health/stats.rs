@@ -130,7 +130,9 @@ impl HealthStats {
         }
     }
 
-    /// Records how long a failed address stayed in DNS responses, from which it was removed at `now`.
+    /// Records in the metrics how long the failed address that `spec` probes stayed in DNS responses until
+    /// its removal at `now`, and whether that exceeded its health check's deadline. `failure` holds the times
+    /// of its first failed and last successful probes.
     pub fn record_removal(&self, spec: &ProbeSpec, failure: &FailureTimeline, now: Instant) {
         let elapsed = |time| now.saturating_duration_since(time);
         self.first_failure_to_removal.observe(elapsed(failure.first_failure));

@@ -169,8 +169,8 @@ pub(crate) fn carry_over_state<'t, T>(
 }
 
 /// Builds the probe targets (each an address to probe under one health check) for these (cluster, check)
-/// pairs, without duplicates: every address of the cluster under that check, or under its component checks.
-/// `checks` is the plan's list, which a [`CheckId`] indexes.
+/// pairs, without duplicates: every address of the cluster under that check, or under its component checks. A
+/// [`CheckId`] is an index into `checks`, the list of all configured health checks.
 pub(crate) fn build_targets(
     inventory: &Inventory,
     checks: &[Arc<HealthCheck>],

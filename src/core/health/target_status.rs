@@ -71,8 +71,9 @@ impl TargetVerdict {
         TargetVerdict { tracker, effective }
     }
 
-    /// Returns whether this copy of an address's health status still matches its live `tracker` and
-    /// `effective` verdict closely enough that DNS responses, displays and the state file would not differ.
+    /// Returns whether this stored copy of an address's health needs no refresh. It must match `tracker`, the
+    /// current state of its probes, and `effective`, the verdict that DNS responses should use, closely
+    /// enough that responses, displays and the state file would not differ.
     pub(crate) fn is_up_to_date(&self, tracker: &VerdictTracker, effective: Verdict) -> bool {
         let old = &self.tracker;
         let result_time = |tracker: &VerdictTracker| tracker.last_result_at();

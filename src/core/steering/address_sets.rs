@@ -31,7 +31,8 @@ pub struct AddressSet<'s> {
 }
 
 impl<'s> AddressSet<'s> {
-    /// Creates a set from concatenated wire-format addresses and the limits on their TTL, if any.
+    /// Creates the set of addresses for one DNS answer from their concatenated wire-format `bytes`. `ttl_cap`
+    /// lowers the answer's TTL, if it must expire early.
     pub(crate) fn new(bytes: &'s [u8], ttl_cap: Option<&'s TtlCap>) -> AddressSet<'s> {
         AddressSet { bytes, ttl_cap }
     }
@@ -56,7 +57,8 @@ impl<'s> AddressSet<'s> {
         }
     }
 
-    /// Returns the TTL for these addresses: the service's `ttl_secs`, unless a [`TtlCap`] lowers it.
+    /// Returns the TTL for a DNS answer with these addresses: the service's `ttl_secs`, or less if their
+    /// [`TtlCap`] requires it, for example because an address may soon leave rotation.
     #[inline]
     pub(crate) fn effective_ttl_secs(&self, ttl_secs: u32, now: Instant) -> u32 {
         self.ttl_with_reason(ttl_secs, now).0

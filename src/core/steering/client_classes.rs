@@ -142,9 +142,10 @@ impl<'a> ClientProfiles<'a> {
         map
     }
 
-    /// Computes a cluster preference list for each profile (a combination of location and matching policy
-    /// prefixes). Similar profiles share a list, at the finest granularity that keeps the lists within their
-    /// size limits. Returns the lists and each profile's list index.
+    /// Computes a cluster preference list for each client profile (a combination of location and matching
+    /// policy prefixes), and returns the lists and each profile's list index. Similar profiles share a list,
+    /// and are told apart as finely as the limit on the number of lists allows. That limit is lower the more
+    /// clusters (`candidate_count`) each list has.
     pub(super) fn rank_all(
         &self,
         ranker: &ClusterRanker<'_>,
@@ -241,9 +242,10 @@ struct RankedListsBuilder {
 }
 
 impl RankedListsBuilder {
-    /// Groups `profiles`, given as (location index, prefix match index, address range count), into classes
-    /// that can share a cluster preference list, and sums each class's costs per cluster. Returns `None` if
-    /// there are more than `max_lists` classes.
+    /// Groups `profiles` (the kinds of client that a policy can tell apart) into classes that can share a
+    /// cluster preference list, and sums each class's RTTs per cluster. Each profile is (index into
+    /// `locations`, index into `prefix_matches`, number of address ranges). `granularity` says how alike the
+    /// best clusters within a class must be. Returns `None` if there are more than `max_lists` classes.
     fn new(
         ranker: &ClusterRanker<'_>,
         prefix_matches: &PrefixMatchTable,
@@ -284,9 +286,9 @@ impl RankedListsBuilder {
         Some(builder)
     }
 
-    /// Adds `client_costs`, the per-cluster costs of some clients, to the cost sums of their preference
-    /// lists. `weights` maps each list's index to the number of address ranges with these costs, and is
-    /// drained.
+    /// Adds `client_costs`, the RTTs from one client location to each cluster, to the sums from which the
+    /// mean RTTs of each cluster preference list are computed. `weights` maps a list's index to how many of
+    /// its address ranges have these RTTs, and is drained.
     fn flush_costs(
         &mut self,
         ranker: &ClusterRanker<'_>,
@@ -342,8 +344,9 @@ struct ListCostSum {
 }
 
 impl ListCostSum {
-    /// Adds the per-cluster costs of `segment_count` address ranges to the sums from which the list's mean
-    /// costs are computed. `costs_ms` must already be multiplied by that count.
+    /// Adds some clients to the running sums from which each cluster's mean RTT in a cluster preference list
+    /// is computed. `segment_count` is the number of address ranges that these clients occupy, and `costs_ms`
+    /// yields their RTT to each cluster, already multiplied by that count.
     fn accumulate(&mut self, segment_count: f64, costs_ms: impl IntoIterator<Item = f64>) {
         self.segment_count += segment_count;
         for (sum, cost) in self.costs_ms.iter_mut().zip(costs_ms) {

@@ -84,9 +84,9 @@ pub struct LongPrefix {
 }
 
 impl PolicyMap {
-    /// Creates a client-to-cluster map that sends all clients to `cluster`. `spread` gives the size of the
-    /// widest networks whose clients hash alike, and so get the same nodes. `prefix_map` must be
-    /// [`PrefixMap::new_zeroed`].
+    /// Creates a client-to-cluster map that sends all clients to `cluster`. `spread` gives the prefix lengths
+    /// by which clients are hashed to the cluster's nodes. `prefix_map` becomes the address lookup table for
+    /// both IP families, and must be [`PrefixMap::new_zeroed`].
     pub fn single_cluster(cluster: ClusterId, spread: SpreadPrefixLen, prefix_map: &PrefixMap) -> PolicyMap {
         let list = RankedList { clusters: [cluster].into(), costs_ms: [0.0].into(), ..RankedList::default() };
         let (v4, v6, exact) = (prefix_map.clone(), prefix_map.clone(), ExactLists::default());

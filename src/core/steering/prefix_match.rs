@@ -217,7 +217,8 @@ pub(super) mod tests {
         }
     }
 
-    /// Builds a rule whose only condition is `prefixes`. Without prefixes, it matches every client.
+    /// Builds a test policy rule that gives the clients in `prefixes` the cluster preference `order`. Without
+    /// prefixes, it matches every client.
     pub(in crate::steering) fn prefix_rule(prefixes: Vec<Prefix>, order: RuleOrder) -> PolicyRule {
         PolicyRule {
             clients: ClientMatch { prefixes, ..ClientMatch::default() },

@@ -348,8 +348,8 @@ impl<'a> ClusterRanker<'a> {
 
     /// Computes the key by which clients are grouped to share one cluster preference list, and writes it to
     /// `class`, reusing its allocation. The key includes the client's best clusters and how the remaining
-    /// ones are ordered. `rule` is the index of the policy rule that matches the client, and `granularity`
-    /// says how many leading clusters the key holds.
+    /// ones are ordered. `rule` is the index of the policy rule that matches the client, `client_costs` holds
+    /// its RTT to each cluster, and `granularity` says how many leading clusters the key holds.
     pub(super) fn classify(
         &self,
         rule: Option<usize>,

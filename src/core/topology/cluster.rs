@@ -387,7 +387,8 @@ impl Cluster {
         }
     }
 
-    /// Iterates over the cluster's nodes that do not come from an external inventory.
+    /// Iterates over the cluster's nodes that are listed in the configuration, as opposed to coming from
+    /// service discovery (an external inventory).
     pub fn configured_nodes(&self) -> impl Iterator<Item = &Node> {
         self.nodes.iter().filter(|node| node.origin == NodeOrigin::Configured)
     }

@@ -54,8 +54,8 @@ pub struct DiscoveryEndpoint {
 }
 
 impl NodeDiscovery {
-    /// Returns whether an inventory may list `address`: it is in the configured `networks` and is a valid host
-    /// address.
+    /// Returns whether service discovery (an external inventory) may supply `address` for a node: it must be
+    /// in the configured `networks` and be a valid host address.
     pub fn is_address_allowed(&self, address: IpAddr) -> bool {
         let is_unassignable = match address {
             IpAddr::V4(v4) => v4.octets()[0] == 0 || v4.is_broadcast(),

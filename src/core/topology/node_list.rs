@@ -75,7 +75,8 @@ pub enum NodeListError {
 }
 
 impl InventoryEntry {
-    /// Creates an inventory's entry for the address `ip`, without labels.
+    /// Creates the record of one node address that service discovery lists, with an optional `port` and
+    /// without a node name or weight label.
     pub fn new(ip: IpAddr, port: Option<u16>) -> InventoryEntry {
         InventoryEntry { ip, port, name: None, weight: None }
     }
@@ -113,9 +114,10 @@ impl ListedNode {
 }
 
 impl NodeList {
-    /// Validates the `entries` that an inventory lists for `cluster`, and groups them into nodes.
+    /// Validates `entries`, the addresses that service discovery lists for `cluster`, and groups them into
+    /// nodes by name.
     ///
-    /// Skips addresses outside the inventory's `networks` (see [`NodeList::rejected_addresses`]). An address
+    /// Skips addresses outside the permitted `networks` (see [`NodeList::rejected_addresses`]). An address
     /// with several ports keeps the lowest. The list may repeat configured nodes, which then take precedence.
     pub fn from_entries(cluster: &Cluster, entries: &[InventoryEntry]) -> Result<NodeList, NodeListError> {
         let discovery = cluster.discovery.as_deref().ok_or(NodeListError::NoInventory)?;
@@ -162,7 +164,7 @@ impl NodeList {
         Ok(NodeList { nodes: nodes.into_values().collect(), rejected: rejected.into_iter().collect() })
     }
 
-    /// Returns the nodes that the inventory lists, sorted by key.
+    /// Returns the nodes that service discovery lists for the cluster, sorted by name.
     pub fn nodes(&self) -> &[ListedNode] {
         &self.nodes
     }

@@ -153,7 +153,8 @@ impl AuditActor {
         AuditActor { name: "steerdns".into(), origin: origin.into(), token_name: None }
     }
 
-    /// Builds the audit log entry for an `action` that this actor requested with `params` at `unix_time`.
+    /// Builds the JSON audit log entry for an `action` that this actor (an operator or the server itself)
+    /// requested with `params` at `unix_time`. `outcome` is the success or error message.
     pub fn audit_entry(
         &self,
         unix_time: Duration,

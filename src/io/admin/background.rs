@@ -121,8 +121,8 @@ impl WaiterGuard<'_> {
 }
 
 impl Drop for WaiterGuard<'_> {
-    /// Stops counting the request as waiting for a shared response, and clears the cached responses if it was
-    /// the last one.
+    /// Stops counting an admin API request as waiting for a response that concurrent requests share, and
+    /// clears the cached responses if it was the last one waiting.
     fn drop(&mut self) {
         if self.0.waiting.fetch_sub(1, Ordering::SeqCst) == 1 {
             self.0.lock_responses().clear();

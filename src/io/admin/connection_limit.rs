@@ -86,6 +86,7 @@ impl Listener for LimitedListener {
         )
     }
 
+    /// Returns the address that the underlying TCP listener is bound to.
     fn local_addr(&self) -> io::Result<SocketAddr> {
         self.listener.local_addr()
     }

@@ -66,6 +66,7 @@ impl AdminError {
 }
 
 impl fmt::Display for AdminError {
+    /// Writes the error's message, without its kind.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.message)
     }

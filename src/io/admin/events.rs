@@ -89,8 +89,9 @@ pub(crate) struct ServerEvent {
 }
 
 impl ServerEvent {
-    /// Serializes an event, with the fields of `details` added. Truncates a long message, and omits the
-    /// details if the JSON would exceed `MAX_EVENT_BYTES`.
+    /// Creates an entry of the server's event log, such as a reload or a health change, and serializes it as
+    /// JSON with the fields of `details` added. Truncates a long message, and omits the details if the JSON
+    /// would exceed `MAX_EVENT_BYTES`.
     fn new(id: u64, unix_time: Duration, kind: EventKind, message: &str, details: Value) -> ServerEvent {
         let message: String = message.chars().take(MAX_MESSAGE_CHARS).collect();
         let base =
@@ -117,6 +118,7 @@ struct EventTap(Box<EventTapFn>);
 type EventTapFn = dyn Fn(EventKind, &str, &Value) + Send + Sync;
 
 impl std::fmt::Debug for EventTap {
+    /// Writes only the type's name, because the callback cannot be formatted.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("EventTap").finish_non_exhaustive()
     }

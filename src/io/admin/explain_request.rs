@@ -28,7 +28,8 @@ pub struct ExplainRequest {
 }
 
 impl ExplainRequest {
-    /// Parses a URL query string produced by [`ExplainRequest::to_query_string`].
+    /// Parses the query string of `GET /explain`, which asks why a client gets its DNS answer. This is the
+    /// inverse of [`ExplainRequest::to_query_string`].
     ///
     /// # Errors
     /// Returns a message that names the missing or invalid parameter.
@@ -58,7 +59,8 @@ impl ExplainRequest {
         })
     }
 
-    /// Encodes the request as a URL query string.
+    /// Encodes this request to explain a DNS answer as the query string of `GET /explain`: the name, record
+    /// type, resolver, output format and client subnet, if any.
     pub fn to_query_string(&self) -> String {
         let mut query = form_urlencoded::Serializer::new(String::new());
         query.append_pair("name", &self.name.to_string()).append_pair("type", self.family.rtype());

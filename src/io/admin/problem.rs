@@ -66,7 +66,8 @@ impl IntoResponse for ApiError {
     }
 }
 
-/// Extracts the `detail` message from a problem details JSON body.
+/// Extracts the `detail` message from the JSON body of an admin API error response (problem details, RFC
+/// 9457). Returns `None` if there is none.
 pub(super) fn parse_detail(body: &str) -> Option<String> {
     let body: Value = serde_json::from_str(body).ok()?;
     body["detail"].as_str().map(str::to_owned)

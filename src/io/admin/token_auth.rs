@@ -60,8 +60,9 @@ struct AuthFailureLimiter {
 }
 
 impl TokenAuthenticator {
-    /// Creates an authenticator. `access` returns the tokens of the active configuration, and `on_failure`
-    /// receives reports of invalid tokens. Both run on the request's task and must not block.
+    /// Creates the checker of admin API access tokens, which also rate-limits clients that send invalid ones.
+    /// `access` returns the tokens of the active configuration, and `on_failure` receives reports of invalid
+    /// tokens. Both run on the request's task and must not block.
     pub fn new(
         access: impl Fn() -> Arc<AdminAccess> + Send + Sync + 'static,
         on_failure: impl Fn(AuthFailureReport) + Send + Sync + 'static,

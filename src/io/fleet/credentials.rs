@@ -55,7 +55,8 @@ impl Base64Bytes {
         STANDARD.encode(&self.0)
     }
 
-    /// Decodes the output of [`Base64Bytes::to_base64`].
+    /// Decodes standard base64, the inverse of [`Base64Bytes::to_base64`]. Returns `None` if `text` is
+    /// invalid.
     pub fn from_base64(text: &str) -> Option<Base64Bytes> {
         STANDARD.decode(text).ok().map(Base64Bytes)
     }
@@ -324,7 +325,8 @@ impl FleetCredentials {
         URL_SAFE_NO_PAD.encode(serde_json::to_vec(self).unwrap_or_default())
     }
 
-    /// Parses the output of [`FleetCredentials::to_join_token`], ignoring any whitespace in it.
+    /// Decodes a new server's fleet credentials (certificates and keys) from the one-line join token that
+    /// [`FleetCredentials::to_join_token`] produces, ignoring any whitespace in it.
     ///
     /// # Errors
     /// Fails if `token` is not a join token or is incomplete.
@@ -392,7 +394,8 @@ pub struct FleetSigner {
 }
 
 impl FleetSigner {
-    /// Signs `text`. Returns an empty signature if signing fails.
+    /// Signs `text` with this nameserver's private key (ECDSA P-256), so that its peers can verify who wrote
+    /// it. Returns an empty signature, which they reject, if signing fails.
     pub(crate) fn sign(&self, text: &str) -> Base64Bytes {
         let signer = self.key.choose_scheme(&[SignatureScheme::ECDSA_NISTP256_SHA256]);
         let signature = signer.and_then(|signer| signer.sign(text.as_bytes()).ok());

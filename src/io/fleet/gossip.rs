@@ -359,7 +359,9 @@ async fn handle_requests(
     None
 }
 
-/// Builds the gossip configuration for the server `name`, with a synthetic address and no seed nodes.
+/// Builds the configuration of the chitchat gossip library for the server `name`, with no seed nodes and a
+/// synthetic address, since messages are routed by name. `generation` identifies this run of the gossip
+/// engine.
 fn chitchat_config(name: &Arc<str>, generation: u64) -> ChitchatConfig {
     ChitchatConfig {
         chitchat_id: ChitchatId::new(Arc::clone(name), generation, synthetic_address(name)),

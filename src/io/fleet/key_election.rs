@@ -82,9 +82,9 @@ pub struct KeyElection<'a> {
 
 impl KeyElection<'_> {
     /// Updates this server's `votes` on which nameserver generates each zone's first DNSSEC keys. Drops the
-    /// votes that it no longer has to keep, votes for peers that are candidates, and votes for itself for the
-    /// remaining zones that it needs keys for. `claim` is the ID of such a new candidacy, and must differ
-    /// from call to call.
+    /// votes that it no longer has to keep. Then, for each zone without keys or a vote, it votes for a peer
+    /// that is a candidate, or else for itself if it needs keys for the zone. `claim` is the ID of such a new
+    /// candidacy, and must differ from call to call.
     pub fn update_votes(&self, votes: &mut KeyVotes, claim: u64) {
         votes.retain(|zone, vote| !self.zones_with_keys.contains(zone) && self.is_binding(zone, vote));
         let own_claim = KeyVote { candidate: Arc::clone(self.name), claim };

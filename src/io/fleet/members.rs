@@ -170,7 +170,8 @@ impl FleetMember {
             .filter_map(|(subject, value)| (!value.is_empty()).then_some(subject))
     }
 
-    /// Returns when the server's current run of uninterrupted heartbeats started.
+    /// Returns since when heartbeats have arrived from this peer nameserver without interruption, if they
+    /// have.
     pub fn alive_since(&self) -> Option<Instant> {
         self.alive_since
     }
@@ -180,15 +181,15 @@ impl FleetMember {
         self.values.get(key).map(|(_, value)| value)
     }
 
-    /// Returns the server's certificate.
+    /// Returns this peer nameserver's certificate, which is empty until it is known.
     pub fn certificate(&self) -> &Base64Bytes {
         &self.certificate
     }
 
-    /// Records that this peer nameserver gossiped a value under `key` during its run `generation`, which is
-    /// its logical clock at the start of that run. Returns whether that is its newest run, whose values
-    /// count. If the run started behind a clock value that the peer has already used, sets
-    /// [`FleetMember::clock_report`] to tell it to advance its clock.
+    /// Records that this peer nameserver gossiped a value under `key` in the run identified by `generation`
+    /// (the peer's logical clock when the run started). Returns `true` if that is its newest known run;
+    /// values from older runs must be ignored. If the run started behind a clock value that the peer has
+    /// already used, sets [`FleetMember::clock_report`] to tell it to advance its clock.
     fn track_generation(&mut self, generation: u64, key: &str) -> bool {
         let used_clock = self.generation.max(self.highest_stamp);
         // Values of ended runs are relayed too, but only a live run keeps sending heartbeats.
@@ -211,8 +212,9 @@ impl FleetMember {
         }
     }
 
-    /// Returns whether a gossip value with version number `stamp` is newer than the stored value for `key`,
-    /// and so is not a replay. After the server has been silent for long, an older stamp is accepted too.
+    /// Returns whether a value that this peer nameserver gossiped with version number `stamp` is newer than
+    /// the stored value for `key`, and so is not a replay. As an exception, an older version is accepted too
+    /// if the peer has not been seen in the last 15 minutes.
     fn is_fresh_stamp(&self, key: &str, stamp: u64, now: Instant) -> bool {
         let allows_reset = self
             .last_seen
@@ -277,12 +279,12 @@ impl FleetMember {
 pub struct MemberTable(BTreeMap<Arc<str>, FleetMember>);
 
 impl MemberTable {
-    /// Iterates over all other servers, except removed ones.
+    /// Iterates over the peer nameservers by name, except those that were removed from the fleet.
     pub fn iter(&self) -> impl Iterator<Item = (&Arc<str>, &FleetMember)> {
         self.0.iter().filter(|(_, member)| !member.is_removed)
     }
 
-    /// Returns the server called `name`, even if it was removed.
+    /// Returns what is known about the peer nameserver called `name`, even if it was removed from the fleet.
     pub fn get(&self, name: &str) -> Option<&FleetMember> {
         self.0.get(name)
     }
@@ -384,8 +386,8 @@ impl MemberTable {
         }
     }
 
-    /// Removes servers that have been silent for days. A server that was never seen counts as last seen at
-    /// `since`.
+    /// Forgets the peer nameservers that have not been seen for seven days as of `now`. A server that was
+    /// never seen counts as last seen at `since`.
     pub fn prune_silent(&mut self, since: Instant, now: Instant) {
         self.0.retain(|_, member| {
             now.saturating_duration_since(member.last_seen.unwrap_or(since)) < MEMBER_RETENTION

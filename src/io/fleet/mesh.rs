@@ -119,6 +119,7 @@ pub struct FleetMesh {
 }
 
 impl std::fmt::Debug for FleetMesh {
+    /// Writes only the type's name and this server's name.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("FleetMesh").field("name", &self.name).finish_non_exhaustive()
     }

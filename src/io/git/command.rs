@@ -68,6 +68,7 @@ pub enum GitError {
 }
 
 impl std::fmt::Display for GitError {
+    /// Writes why the git operation failed, as a message for the operator.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             GitError::NotInstalled => f.write_str("`git` is not installed or not in PATH"),
@@ -142,7 +143,7 @@ impl GitCommand {
         self
     }
 
-    /// Adds arguments.
+    /// Appends `args` to git's command line.
     pub fn args(mut self, args: impl IntoIterator<Item = impl AsRef<OsStr>>) -> GitCommand {
         self.0.args(args);
         self

@@ -29,8 +29,8 @@ struct SrvTarget {
     addresses: BTreeSet<IpAddr>,
 }
 
-/// Returns an entry for each A and AAAA record of `name`. Queries `resolvers`, or the system's resolvers if
-/// there are none. A name that does not exist has no entries.
+/// Discovers a cluster's nodes through DNS: returns the address in each A and AAAA record of `name`. Queries
+/// `resolvers`, or the system's resolvers if there are none. The list is empty if the name does not exist.
 pub(super) async fn list_addresses(
     name: &Name,
     resolvers: &[SocketAddr],
@@ -39,8 +39,9 @@ pub(super) async fn list_addresses(
     Ok(addresses.into_iter().map(|ip| InventoryEntry::new(ip, None)).collect())
 }
 
-/// Returns an entry for each address of each host that the SRV records of `name` point to. Queries
-/// `resolvers`, or the system's resolvers if there are none. A name that does not exist has no entries.
+/// Discovers a cluster's nodes through DNS: returns each address, with its port, of each host that the SRV
+/// records of `name` point to. Queries `resolvers`, or the system's resolvers if there are none. The list is
+/// empty if the name does not exist.
 pub(super) async fn list_srv_targets(
     name: &Name,
     resolvers: &[SocketAddr],

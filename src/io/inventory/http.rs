@@ -13,8 +13,9 @@ use crate::notifier::http::{connect_tcp, convert_hyper_error, exchange};
 use crate::notifier::tls;
 use steerdns_core::topology::discovery::DiscoveryEndpoint;
 
-/// Sends a GET request to an inventory's `endpoint` on a new connection, and returns the response body.
-/// `interval` is the time between two requests, which Prometheus's protocol passes to the endpoint.
+/// Downloads a cluster's list of nodes with a GET request to a service discovery `endpoint` on a new
+/// connection, and returns the response body. `interval` is the time between two requests, which Prometheus's
+/// protocol passes to the endpoint.
 ///
 /// Does not follow redirects, which could send the request's credentials to another host.
 ///
@@ -44,8 +45,9 @@ pub(super) async fn download_list(
     response.await.map_err(|error| error.to_string())?
 }
 
-/// Builds the GET request for an inventory's `url`. The configured `headers` replace default headers of the
-/// same name. `interval` is the time between two requests.
+/// Builds the GET request that fetches a cluster's list of nodes from the service discovery `url`. The
+/// configured `headers` replace default headers of the same name. `interval` is the time between two
+/// requests, which is sent in a Prometheus header.
 fn build_request(
     url: &Url,
     headers: &[(String, String)],

@@ -33,8 +33,9 @@ impl FileEmptiness {
     }
 
     /// Prepares this record of which configuration files are empty for comparison across commits, by making
-    /// the paths inside the git checkout `working_copy` relative to it. Also drops the files written by other
-    /// programs that `diagnostics` report as unusable, because servers cache their last good contents.
+    /// the paths inside the git checkout `working_copy` relative to it. Also drops generated files (GeoIP
+    /// databases, geofeeds, RTT tables) that `diagnostics` report as unusable, because a running server keeps
+    /// using their last good contents.
     pub(super) fn normalize_paths(
         mut self,
         working_copy: Option<&Path>,

@@ -77,8 +77,8 @@ pub struct FileChecksum {
 }
 
 impl GeoData {
-    /// Creates an empty set of geolocation sources that records only which built-in GeoIP table `geoip`
-    /// selects. The GeoIP databases and geofeeds are read later.
+    /// Creates the container for the data that locates client addresses, and records only which built-in
+    /// GeoIP table `geoip` selects. The GeoIP databases and geofeeds are read into it later.
     pub(super) fn new(geoip: &GeoipConfig) -> GeoData {
         GeoData { builtin: geoip.active_builtin_table(), ..GeoData::default() }
     }
@@ -266,8 +266,9 @@ impl ActiveGeoSources {
         self.builtin
     }
 
-    /// Returns the checksums of the geofeed and GeoIP database files, followed by the fingerprint of the
-    /// built-in region table if it is in use.
+    /// Returns the checksums of the geofeed and GeoIP database files, followed by a hash of the built-in
+    /// region-level GeoIP table if it is in use. Nameservers compare them to detect that they use different
+    /// geolocation data.
     pub fn checksums(&self) -> impl Iterator<Item = u64> {
         let files = self.geofeeds.iter().map(|feed| &feed.file).chain(&self.databases);
         // The country table is omitted, because fleet members with earlier releases do not report it.

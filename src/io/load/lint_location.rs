@@ -28,7 +28,8 @@ pub(super) enum GeolocationBasis {
 }
 
 /// Adds a note for each cluster whose configured location is far from every country in which GeoIP places its
-/// public addresses, unless that location already has a diagnostic.
+/// public addresses, unless that location already has a diagnostic. `basis` says whether the GeoIP table
+/// `locations` gives the country where an address is registered or where it is used.
 pub(super) fn lint_cluster_locations(
     inventory: &Inventory,
     spans: &DefinitionSpans,

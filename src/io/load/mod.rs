@@ -171,8 +171,9 @@ pub struct TrackedLoad {
 const MAX_LOAD_ATTEMPTS: usize = 3;
 
 impl<'a> ConfigLoader<'a> {
-    /// Creates a loader for the local file system. If zones come from a git repository, it reads them from
-    /// the checkout of the commit being served.
+    /// Creates a loader for the server configuration whose main file, steerdns.toml, is at `config_path` on
+    /// the local file system. If zones come from a git repository, it reads them from the checkout of the
+    /// commit being served.
     pub fn new(config_path: &'a Path) -> ConfigLoader<'a> {
         ConfigLoader {
             find_active_copy: &resolve_active_copy,
@@ -180,8 +181,8 @@ impl<'a> ConfigLoader<'a> {
         }
     }
 
-    /// Creates a loader that reads from any `file_system`, and does not look for a checkout of the configured
-    /// git repository.
+    /// Creates a loader for the server configuration whose main file is at `config_path`. It reads all files
+    /// through `file_system`, and does not look for a checkout of the configured git repository.
     pub fn from_file_system(file_system: FileSystem<'a>, config_path: &'a Path) -> ConfigLoader<'a> {
         let (find_active_copy, adjust) = (&|_: &GitConfig| None, &|_: &mut ValidatedConfig| {});
         ConfigLoader {
@@ -338,8 +339,9 @@ impl<'a> ConfigLoader<'a> {
         TrackedLoad { result, stamps }
     }
 
-    /// Like [`ConfigLoader::load_tracked`], but retries if files change during the load and fails if they
-    /// keep changing, so that it never mixes versions.
+    /// Reads and compiles the configuration and records which files were read, like
+    /// [`ConfigLoader::load_tracked`]. Retries if files change during the load and fails if they keep
+    /// changing, so that it never mixes versions.
     pub fn load_consistent(self) -> TrackedLoad {
         let is_unchanged = |attempt: &TrackedLoad| attempt.stamps.rescan() == attempt.stamps;
         if let Some(attempt) = (1..MAX_LOAD_ATTEMPTS).map(|_| self.load_tracked()).find(is_unchanged) {
@@ -476,7 +478,8 @@ impl ConfigLoader<'_> {
         }
     }
 
-    /// Like [`ConfigLoader::read_referenced_files`], but retries if files change while they are being read.
+    /// Reads and validates the configuration and returns the contents of its files, like
+    /// [`ConfigLoader::read_referenced_files`], but retries if files change while they are being read.
     ///
     /// # Errors
     /// Returns the errors in the configuration, or an error if files keep changing.

@@ -40,7 +40,8 @@ pub(super) struct JournalSocket {
 }
 
 impl JournalSocket {
-    /// Creates an unbound datagram socket for sending to `path`. Does not check that `path` exists.
+    /// Creates an unbound datagram socket for sending log entries to journald's socket at `path`. Does not
+    /// check that `path` exists.
     pub(super) fn new(path: PathBuf) -> io::Result<JournalSocket> {
         Ok(JournalSocket { socket: UnixDatagram::unbound()?, path })
     }

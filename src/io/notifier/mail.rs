@@ -85,7 +85,8 @@ struct OutgoingEmail {
 }
 
 impl OutgoingEmail {
-    /// Formats a notification as an email whose envelope recipient is `to`.
+    /// Formats an alert notification as an email whose envelope recipient is `to`. Its To header lists all
+    /// configured recipients.
     fn new(
         config: &EmailConfig,
         to: &str,

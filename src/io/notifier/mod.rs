@@ -290,7 +290,8 @@ struct RetryBackoff {
 }
 
 impl RetryBackoff {
-    /// Creates a backoff with no failures yet for the notification destination `name`.
+    /// Creates the state that spaces out retries of failed alert deliveries to one destination, with no
+    /// failures yet. `name` identifies the destination in log messages.
     fn new(name: &Arc<str>) -> RetryBackoff {
         RetryBackoff { name: Arc::clone(name), failure_count: 0 }
     }

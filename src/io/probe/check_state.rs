@@ -40,7 +40,8 @@ impl SharedCheckState {
         SharedCheckState { tls, ..SharedCheckState::default() }
     }
 
-    /// Returns the check's TLS configuration, or a local error if it is invalid or missing.
+    /// Returns the TLS client configuration for the health check's probes. If it is invalid or missing,
+    /// returns an error that blames this server rather than the probed node.
     pub(super) fn tls_config(&self) -> Result<&tls::SharedTlsConfig, ProbeError> {
         match &self.tls {
             Some(Ok(config)) => Ok(config),
@@ -67,7 +68,7 @@ impl SharedCheckState {
         &self.resolver
     }
 
-    /// Returns the sockets for ICMP echoes.
+    /// Returns the ICMP sockets, one per address family, that all ping probes of this health check share.
     pub(super) fn icmp_sockets(&self) -> &IcmpSockets {
         &self.icmp_sockets
     }

@@ -52,7 +52,8 @@ impl ProbeDeadline {
         }
     }
 
-    /// Returns a new deadline that starts now and has this deadline's current timeout.
+    /// Returns a new probe deadline that starts now and allows as much time as this one currently does in
+    /// total. This deadline is unchanged.
     pub(super) fn restart(&self) -> ProbeDeadline {
         ProbeDeadline::with_clock(self.clock.clone(), self.current_timeout())
     }

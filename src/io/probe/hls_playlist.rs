@@ -80,7 +80,8 @@ pub(super) fn parse_playlist(text: &[u8]) -> Result<HlsPlaylist<'_>, &'static st
     Ok(HlsPlaylist::Media(media))
 }
 
-/// Iterates over the URIs of the segments that [`parse_playlist`] counts in a media playlist, oldest first.
+/// Iterates over the segment URIs in the HLS media playlist `text`, oldest first: the first URI line after
+/// each `#EXTINF` tag. These are the segments that [`parse_playlist`] counts.
 pub(super) fn segment_uris(text: &[u8]) -> impl Iterator<Item = &[u8]> {
     let lines = text.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii_end);
     let mut expects_segment = false;

@@ -39,8 +39,9 @@ impl PositionTracker {
         self.newest.is_none()
     }
 
-    /// Records that this process was stalled (unable to run) for `stall` during the probe that reports next.
-    /// The HLS playlist may have advanced in that time, so it does not count toward staleness.
+    /// Records that this process was stalled (unable to run) for `stall` during the current probe of a live
+    /// HLS playlist. The playlist may have advanced unseen in that time, so the time does not count when
+    /// deciding whether the playlist is stuck.
     pub(super) fn discount_stall(&mut self, stall: Duration) {
         self.stall_credit = stall;
     }
@@ -77,9 +78,9 @@ impl PositionTracker {
         unchanged_since + std::mem::take(&mut self.stall_credit)
     }
 
-    /// Records `position` (next segment number and part count) as the newest state of the live HLS playlist,
-    /// unchanged since `unchanged_since`, and returns that same instant. `has_advanced` is `false` if the
-    /// playlist moved backward to get there.
+    /// Records `position` (next segment number and part count) as the newest state of the probed live HLS
+    /// playlist, first seen at `unchanged_since`. `has_advanced` is `false` if the playlist moved backward to
+    /// get there. Returns `unchanged_since` for the caller to pass on.
     fn set_newest(
         &mut self,
         position: PlaylistPosition,

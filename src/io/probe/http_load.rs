@@ -33,7 +33,8 @@ pub(super) struct CounterSample {
     time: Instant,
 }
 
-/// Returns the load reported in a response's ORCA header, if any.
+/// Returns the load that a probed node reports in its HTTP response's ORCA (Open Request Cost Aggregation)
+/// header, if any.
 pub(super) fn load_from_headers(headers: &HeaderMap) -> Option<ProbeDetail> {
     load_detail(parse_orca_header(headers.get(ORCA_HEADER)?.to_str().ok()?)?)
 }
@@ -158,9 +159,9 @@ fn select_json_numbers(value: &Value, pointer: &str) -> Vec<f64> {
     children.into_iter().flat_map(|value| select_json_numbers(value, rest)).collect()
 }
 
-/// Returns the load in an ORCA header: the application utilization, or else the highest named utilization, or
-/// else the CPU utilization. Zero is the proto3 default and counts as missing, unless there is no other
-/// value.
+/// Returns the load that a node reports in an ORCA (Open Request Cost Aggregation) HTTP header: the
+/// application utilization, or else the highest named utilization, or else the CPU utilization. Zero is the
+/// proto3 default and counts as missing, unless there is no other value.
 fn parse_orca_header(header: &str) -> Option<f64> {
     let (encoding, body) = header.trim().split_once(' ')?;
     let [application, named, cpu] = match encoding {
@@ -180,7 +181,9 @@ fn parse_orca_header(header: &str) -> Option<f64> {
     zero
 }
 
-/// Returns the application, highest named and CPU utilization from an ORCA report in JSON format.
+/// Reads a node's ORCA (Open Request Cost Aggregation) load report in JSON format. Returns its application
+/// utilization, the highest of its named utilizations, and its CPU utilization, each `None` if it is not
+/// reported.
 fn parse_orca_json(report: &Value) -> [Option<f64>; 3] {
     // The protobuf JSON mapping allows both spellings.
     let number = |names: [&str; 2]| names.into_iter().find_map(|name| report.get(name)?.as_f64());
@@ -193,7 +196,9 @@ fn parse_orca_json(report: &Value) -> [Option<f64>; 3] {
     ]
 }
 
-/// Returns the application, highest named and CPU utilization from an ORCA report in text format.
+/// Parses a node's ORCA (Open Request Cost Aggregation) load report in text format. Returns its application
+/// utilization, the highest of its named utilizations, and its CPU utilization, each `None` if it is not
+/// reported.
 fn parse_orca_text(report: &str) -> [Option<f64>; 3] {
     let pairs = || report.split(',').filter_map(|pair| pair.split_once('='));
     let pairs =

@@ -240,7 +240,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RtmpSession<S> {
     }
 }
 
-/// Encodes the `connect` command and its command object in AMF0.
+/// Encodes the RTMP `connect` command in AMF0 for the application that the health `check` names. The URL in
+/// it uses the check's host, or else the probed `address`. `secrets` supplies any key in the application
+/// name.
 fn encode_connect_command(
     check: &RtmpCheck,
     secrets: &CheckSecrets,

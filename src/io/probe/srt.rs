@@ -241,7 +241,9 @@ fn evaluate_rejection(code: u32, check: &SrtCheck) -> Result<(), ProbeError> {
     }
 }
 
-/// Builds an SRT handshake packet for the listener at `peer`, followed by the encoded `extensions`.
+/// Builds an SRT handshake packet for the listener at `peer`, followed by the encoded `extensions`. The other
+/// parameters are the handshake fields of the same names: `kind` is the handshake type (induction or
+/// conclusion), and `cookie` is the SYN cookie.
 fn build_handshake(
     [version, kind, cookie]: [u32; 3],
     extension_field: u16,

@@ -58,9 +58,10 @@ impl TargetProbeState {
     /// Creates the state that is carried between health probes of one address. `tracker` has the address's
     /// current health status, if any, and `stall_clock` measures pauses of this process.
     ///
-    /// After `fall` consecutive timeouts, the address's `exec` health check commands count as hung and get a
-    /// separate concurrency limit, so that they do not hold up those of healthy addresses. They count as hung
-    /// from the start if the address is down, and after one timeout if its health is unknown.
+    /// `fall` is the number of consecutive timeouts after which the address's `exec` health check commands
+    /// count as hung and get a separate concurrency limit, so that they do not hold up those of healthy
+    /// addresses. The timeout count starts at `fall` if the address is already down, and one below that if
+    /// its health is unknown.
     pub(super) fn new(
         tracker: Option<&VerdictTracker>,
         fall: u32,

@@ -47,8 +47,8 @@ pub(super) fn build_config(
     Ok(Arc::new(config))
 }
 
-/// Returns the server name to send (SNI) and verify: `sni` if set, or else the Host header, or else the
-/// address.
+/// Returns the TLS server name that a probe sends (SNI) and verifies: the check's `sni` setting if set, or
+/// else `host` (its Host header), or else the probed `address`.
 pub(super) fn choose_server_name(
     tls_check: &CheckTlsConfig,
     host: Option<&str>,

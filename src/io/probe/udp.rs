@@ -44,8 +44,9 @@ pub(super) async fn connect(peer: SocketAddr) -> Result<UdpProbeSocket, ProbeErr
 }
 
 impl UdpProbeSocket {
-    /// Sends `request`, retransmits it once if necessary, and returns the parsed response. `parse` returns
-    /// `None` for unrelated datagrams, which are ignored.
+    /// Sends a probe's `request` datagram, retransmits it once if necessary, and returns the parsed response.
+    /// `parse` returns `None` for unrelated datagrams, which are ignored. `layer` names the protocol step to
+    /// report if `deadline` expires.
     pub(super) async fn send_request<T>(
         &self,
         layer: &'static str,

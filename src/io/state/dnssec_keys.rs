@@ -55,7 +55,8 @@ fn change_time(metadata: &fs::Metadata) -> (i64, i64) {
     (metadata.ctime(), metadata.ctime_nsec())
 }
 
-/// Returns the modification time in seconds and nanoseconds, because only Unix has a ctime.
+/// Returns a file's modification time in seconds and nanoseconds. This is the fallback for non-Unix
+/// platforms, which have no ctime (the time of the last change to contents, owner or mode).
 #[cfg(not(unix))]
 fn change_time(metadata: &fs::Metadata) -> (i64, i64) {
     let since =

@@ -20,10 +20,10 @@ struct StoredMemberships {
     clusters: Memberships,
 }
 
-/// Saves the nodes that each cluster has from its external inventory.
+/// Saves the nodes that service discovery has supplied for each cluster to the state `directory`.
 ///
-/// If no cluster has an entry, removes the file instead. Releases without inventories reject a backup that
-/// contains it.
+/// If no cluster has any, removes the file instead, because releases without service discovery reject a
+/// backup that contains it.
 pub fn write_memberships(directory: &Path, memberships: &Memberships) -> io::Result<()> {
     if memberships.is_empty() {
         let path = directory.join(MEMBERSHIPS_FILE);
@@ -33,8 +33,8 @@ pub fn write_memberships(directory: &Path, memberships: &Memberships) -> io::Res
     write_json(directory, MEMBERSHIPS_FILE, &stored)
 }
 
-/// Reads the nodes that each cluster last had from its external inventory. There are none if the file does
-/// not exist.
+/// Reads the nodes that service discovery last listed for each cluster from the state `directory`. There are
+/// none if the file does not exist.
 ///
 /// # Errors
 /// Returns a message if the file is unusable.

@@ -99,8 +99,8 @@ impl SeriesFile {
         (file, store, warning)
     }
 
-    /// Saves the changes that were made to `store`, the time series that [`SeriesFile::load`] returned, since
-    /// the last successful save. Returns the number of bytes written.
+    /// Saves the changes since the last successful save to `store`, the time series for the dashboard's
+    /// graphs that [`SeriesFile::load`] returned. Returns the number of bytes written.
     ///
     /// # Errors
     /// Fails if the file cannot be written. The next save includes the unsaved changes.
@@ -152,7 +152,8 @@ fn encode_records(store: &SeriesStore, revision: u64) -> Vec<u8> {
     bytes
 }
 
-/// Encodes `bucket`, the data for one point of the graphs, without the names of its clusters.
+/// Encodes one time interval of the dashboard's graphs (response counts, node health and per-cluster figures)
+/// in the binary format of the time series file. The clusters' names are not included.
 fn encode_bucket(SeriesBucket { range, number, sample }: &SeriesBucket) -> Vec<u8> {
     let mut bytes = vec![*range as u8];
     bytes.put_u64(*number);
@@ -174,8 +175,8 @@ fn encode_bucket(SeriesBucket { range, number, sample }: &SeriesBucket) -> Vec<u
     bytes
 }
 
-/// Inserts the time series in `records`, the file without its header, into `store`, up to the first damaged
-/// record. Returns the number of valid bytes.
+/// Loads the saved data points of the dashboard's graphs into `store`, up to the first damaged record.
+/// `records` is the time series file without its header. Returns the number of valid bytes.
 fn replay_records(records: &[u8], store: &mut SeriesStore) -> usize {
     // Each save repeats the names, which must not be in memory once per save.
     let mut known_names: HashMap<&[u8], Arc<[Arc<str>]>> = HashMap::new();
@@ -196,8 +197,8 @@ fn replay_records(records: &[u8], store: &mut SeriesStore) -> usize {
     records.len() - rest.len()
 }
 
-/// Returns the contents of the first record in `bytes`, and the bytes after it. Returns `None` if the record
-/// is incomplete or its checksum is wrong.
+/// Splits the first length-prefixed, checksummed record off `bytes`, a part of the time series file. Returns
+/// its contents and the bytes after it, or `None` if the record is incomplete or its checksum is wrong.
 fn split_record(mut bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     let (length, checksum) = (bytes.try_get_u32().ok()?, bytes.try_get_u32().ok()?);
     bytes.split_at_checked(length as usize).filter(|(payload, _)| crc32fast::hash(payload) == checksum)

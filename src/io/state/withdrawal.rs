@@ -9,12 +9,15 @@ use steerdns_core::observability::alert::withdrawal::Withdrawal;
 /// The file that stores whether an operator has withdrawn this nameserver.
 pub const WITHDRAWAL_FILE: &str = "withdrawal.json";
 
-/// Saves the operator's request that makes `/readyz` fail, or that there is none.
+/// Saves the operator's request to withdraw this nameserver from service, so that it survives a restart.
+/// While withdrawn, the server fails `/readyz`, so that load balancers stop sending it queries. `None` saves
+/// that it is not withdrawn.
 pub fn write_withdrawal(directory: &Path, withdrawal: Option<&Withdrawal>) -> io::Result<()> {
     write_json(directory, WITHDRAWAL_FILE, &withdrawal)
 }
 
-/// Reads the operator's request that makes `/readyz` fail. Returns `None` if there is none.
+/// Reads the operator's saved request to withdraw this nameserver from service, which makes `/readyz` fail so
+/// that load balancers stop sending it queries. Returns `None` if there is none.
 ///
 /// # Errors
 /// Returns a message if the file is unusable.

@@ -301,7 +301,8 @@ fn add_cors_headers(
     headers.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin.unwrap_or(any));
 }
 
-/// Like [`text_response`], but also lists the allowed methods, for preflight and 405 responses.
+/// Builds a plain-text response whose headers also list the allowed HTTP methods, for CORS preflight and 405
+/// responses. The body is `text`, as in [`text_response`].
 fn allowed_methods_response(status: StatusCode, text: &str) -> HttpResponse {
     let mut response = text_response(status, text);
     let headers = response.headers_mut();

@@ -233,7 +233,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> DnsConnection<S> {
     }
 
     /// Reads queries and writes responses and zone transfers until the client closes, a timeout expires, or
-    /// draining completes.
+    /// nothing is pending after `draining` has turned true at server shutdown. `slot` is the connection's
+    /// entry in the table of open connections, which tracks its last activity.
     async fn run_event_loop(
         &mut self,
         slot: &ConnectionSlot,

@@ -97,7 +97,8 @@ impl ConnectionTable {
         self.entries.insert(id, entry);
     }
 
-    /// Removes connection `id` from all indexes and returns its task.
+    /// Removes the client connection `id` from the table and its indexes by client and by last activity.
+    /// Returns the task that serves it, or `None` if the ID is unknown.
     fn remove(&mut self, id: u64) -> Option<JoinHandle<()>> {
         let entry = self.entries.remove(&id)?;
         self.by_activity.remove(&(entry.indexed_at, id));

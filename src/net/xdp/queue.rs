@@ -184,8 +184,8 @@ impl XdpQueue {
         Ok(())
     }
 
-    /// Parses `frame` and adds it to the batch, or discards and counts it if it is invalid or matches no
-    /// listener.
+    /// Parses the received Ethernet `frame` and adds it to the batch of queries to answer. Discards and
+    /// counts it if it is invalid or not addressed to any of `listeners`.
     #[inline]
     fn add_to_batch(&mut self, frame: XdpFrame, listeners: &[XdpListener]) {
         let bytes = self.socket.frame_buffer_mut(&frame);

@@ -107,7 +107,8 @@ impl AuditLog {
         result
     }
 
-    /// Reports requests with invalid admin tokens in the log and the audit log.
+    /// Reports requests with invalid admin API tokens in the server log and the audit log. `misuse` has the
+    /// client's address, the number of attempts, and the role that the last request required.
     pub(crate) fn record_invalid_tokens(self: &Arc<AuditLog>, misuse: AuthFailureReport) {
         let AuthFailureReport {
             client: from,
@@ -137,7 +138,7 @@ impl AuditLog {
         });
     }
 
-    /// Returns the latest `count` entries, oldest first.
+    /// Reads the latest `count` entries of the audit log from the state directory, oldest first.
     pub(crate) fn read_recent(&self, count: usize) -> Result<Vec<Value>, AdminError> {
         let entries = state::read_audit_entries(&self.state_dir, count);
         entries.map_err(|error| AdminError::storage(format!("cannot read the audit log: {error}")))

@@ -57,12 +57,14 @@ pub(super) struct ManifestCommit {
 }
 
 impl From<&GitCommit> for ManifestCommit {
+    /// Converts a git commit to the form stored in a backup's manifest.
     fn from(commit: &GitCommit) -> ManifestCommit {
         ManifestCommit { id: commit.id.to_string(), modified: commit.is_modified }
     }
 }
 
 impl From<ManifestCommit> for GitCommit {
+    /// Converts a git commit as stored in a backup's manifest to its in-memory form.
     fn from(ManifestCommit { id, modified }: ManifestCommit) -> GitCommit {
         GitCommit { id: id.into(), is_modified: modified }
     }

@@ -22,7 +22,8 @@ pub(super) enum EntryPath {
 }
 
 impl EntryPath {
-    /// Parses an untrusted file name from an archive. Returns `None` if it is invalid or unsafe.
+    /// Parses the untrusted name of a file in a backup archive, such as `state/NAME`, whose first component
+    /// says which directory the file is restored to. Returns `None` if the name is invalid or unsafe.
     pub(super) fn parse(name: &str) -> Option<EntryPath> {
         let entry_path = match name.split_once('/') {
             None if name == "steerdns.toml" => return Some(EntryPath::Config),
@@ -47,6 +48,8 @@ impl EntryPath {
 }
 
 impl fmt::Display for EntryPath {
+    /// Writes the file's name within a backup archive, such as `state/NAME` for a file in the state
+    /// directory.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             EntryPath::Config => f.write_str("steerdns.toml"),

@@ -165,8 +165,8 @@ pub(crate) fn find_last_good(config: &Path) -> Result<Option<LastGoodConfig>, St
     Ok(None)
 }
 
-/// Opens the archive at `path`. Returns `None` if it does not exist or belongs to a steerdns.toml other than
-/// `config`.
+/// Opens the archived copy of the last good configuration at `path`. Returns `None` if it does not exist or
+/// belongs to a steerdns.toml other than `config`.
 fn open_last_good(path: &Path, config: &Path) -> Result<Option<LastGoodConfig>, String> {
     if !path.exists() {
         return Ok(None);
@@ -243,12 +243,13 @@ impl LastGoodConfig {
         self.archive.read_file(index).ok()
     }
 
-    /// Returns whether the last good version of a file is non-empty.
+    /// Returns whether the file at `path` had any content other than whitespace in the last good
+    /// configuration.
     pub(crate) fn has_content(&self, path: &Path) -> bool {
         self.read_file(path).is_some_and(|bytes| has_content(&bytes))
     }
 
-    /// Returns when the archive was written, as Unix time.
+    /// Returns when this copy of the last good configuration was saved, as Unix time.
     pub(crate) fn created_at(&self) -> Duration {
         Duration::from_millis(self.archive.manifest.made_unix_ms)
     }

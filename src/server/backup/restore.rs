@@ -148,7 +148,8 @@ fn is_hidden(path: &Path) -> bool {
 }
 
 /// Loads the configuration from the backup `archive` the way a server will after the restore. `paths` has the
-/// destination of each archived file, and `tree` is the git working copy, if any.
+/// destination of each archived file, `roots` provides the path of steerdns.toml, and `tree` is the git
+/// working copy, if any.
 ///
 /// Fails if the configuration is invalid, or if the archive has a file that is neither referenced by it nor a
 /// known state file.
@@ -385,8 +386,9 @@ impl RestorePlan {
         }
     }
 
-    /// Writes `bytes` to a temporary file next to `path`, creating missing directories. Records what it
-    /// creates in `created`.
+    /// Writes `bytes` from the backup to a temporary file next to the destination `path`, with the owner and
+    /// permissions in `owner`, creating missing directories. Records what it creates in `created`, for
+    /// cleanup after a failure.
     fn write_temp_file(
         &self,
         path: &Path,

@@ -37,8 +37,8 @@ pub(super) struct FileCollector {
     pub(super) files: BTreeMap<EntryPath, (FileOwnership, Vec<u8>)>,
 }
 
-/// Backs up the steerdns.toml at `config`, the files that it references, and the state directory. The server
-/// may be running.
+/// Backs up the steerdns.toml at `config`, the files that it references, and the state directory. GeoIP
+/// databases are included only if `with_databases` is set. The server may be running.
 ///
 /// The backup is written atomically to `output`, a new file that only its owner can read, or to standard
 /// output if `output` is `None`.

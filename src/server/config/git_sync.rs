@@ -130,6 +130,8 @@ pub(crate) struct CommitError {
 }
 
 impl From<GitError> for CommitError {
+    /// Converts a failed git command to an error about activating a commit, marked as not caused by the
+    /// configuration in that commit.
     fn from(error: GitError) -> CommitError {
         CommitError {
             kind: git_error_kind(&error),
@@ -473,7 +475,8 @@ impl GitSync {
         self.stats.set_repository_state(self.status.clone());
     }
 
-    /// Adds an event about `commit` to the event stream.
+    /// Adds an event about the git commit `commit` of the configuration to the server's event stream, with
+    /// `message` as its text.
     pub(crate) fn emit_event(&self, kind: EventKind, commit: &str, message: &str) {
         self.stats.events().publish(unix_now(), kind, message, json!({ "commit": commit }));
     }

@@ -261,8 +261,9 @@ fn ensure_git_checkout(config_path: &Path, loader: &ConfigLoadFn) -> Result<(), 
     result.map_err(|message| StartError(format!("no commit is checked out yet; {message}")))
 }
 
-/// Replaces an active commit that no longer loads (for example after an upgrade) with the newest commit, or
-/// else with the most recent good commit that loads. Returns whether it succeeded.
+/// Replaces the configuration's active git commit, which no longer loads (for example after an upgrade), with
+/// the newest commit, or else with the most recent good commit that loads. Returns whether it succeeded. Does
+/// nothing if a rollback has pinned a commit.
 fn fall_back_to_other_commit(config_path: &Path, loader: &ConfigLoadFn) -> bool {
     let Ok(server_config) = load::read_server_config(config_path) else { return false };
     let Some(mirror) = configured_mirror(&server_config) else { return false };

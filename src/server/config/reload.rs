@@ -108,7 +108,8 @@ impl ConfigReloader {
         self.start_next();
     }
 
-    /// Starts the next queued reload, unless one is in progress.
+    /// Starts loading the configuration on a background thread for the next queued reload request, unless a
+    /// reload is in progress.
     fn start_next(&mut self) {
         while matches!(self.stage, ReloadStage::Idle) {
             let Some(reload) = self.queue.pop_front() else { return };
@@ -228,6 +229,8 @@ impl ConfigReloader {
 
     /// Handles the result of loading the configuration for a reload: activates a valid configuration through
     /// `publisher`, or sends the errors to whoever requested the reload. Returns whether it was accepted.
+    /// `removal_check` lists what the configuration stops serving, and `stale_serials` warns about zones that
+    /// changed without a serial increase.
     pub(crate) fn handle_load_result(
         &mut self,
         load_result: TrackedLoad,
@@ -280,6 +283,9 @@ impl ConfigReloader {
     /// that queries are answered from. Also updates the state that depends on the configuration, such as the
     /// record of what is served that later reloads are checked against for mass removals, and prepares the
     /// operator's reply.
+    ///
+    /// `file_versions` identifies the files as they were read, `removal_check` lists what the configuration
+    /// stops serving, and `stale_serials` warns about zones that changed without a serial increase.
     fn activate_config(
         &mut self,
         mut loaded: LoadedConfig,
@@ -394,9 +400,10 @@ fn load_last_good(config: &ServerConfig) -> TrackedLoad {
     TrackedLoad { result: loaded, stamps: FileStamps::default() }
 }
 
-/// Returns the details for the `ReloadHeld` alert, which reports that the configuration on disk is not being
-/// served, after `steerdns reload --last-good` has restored the last good one instead. These are the services
-/// or addresses that the files on disk removed, if known, or else a generic message.
+/// Returns the details for the `ReloadHeld` alert (the configuration on disk is not being served) after an
+/// operator has run `steerdns reload --last-good`. The details describe the services or addresses that the
+/// configuration on disk removes, if `inputs` has them, and otherwise just say that the last good
+/// configuration was restored.
 fn removals_after_restore(inputs: &AlertInputs) -> LargeRemoval {
     let previous = inputs.applied_removals.as_ref().or(inputs.pending_removals.as_ref()).cloned();
     let message = "an operator restored the last known good configuration".into();

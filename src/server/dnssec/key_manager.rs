@@ -124,7 +124,8 @@ impl KeyManager {
         Ok(())
     }
 
-    /// Returns the keys of a zone, from the cache or from disk.
+    /// Returns the DNSSEC keys of the zone `origin`, from the in-memory cache or else from the state
+    /// directory.
     fn zone_keys(&self, origin: &Name) -> Result<Vec<ZoneKey>, String> {
         let mut cache = lock_ignore_poison(&self.cache);
         if let Some(keys) = cache.keys_by_zone.get(origin) {
@@ -193,8 +194,8 @@ impl KeyManager {
         (SigningState { zones, cache: Arc::clone(&self.signatures) }, errors)
     }
 
-    /// Builds the signer of one zone, generating its first keys if `may_generate` is set. Returns `None` if
-    /// the zone has no keys.
+    /// Builds the DNSSEC signer of the zone `origin`, generating its first keys according to `policy` if it
+    /// has none and `may_generate` is set. Returns `None` if the zone still has no keys.
     fn build_signer(
         &self,
         origin: &Name,
@@ -261,8 +262,9 @@ impl KeyManager {
         })
     }
 
-    /// Returns whether a key can be deleted: it has been expired for a day, and the parent confirms that it
-    /// has no DS record for it. A clock that briefly jumps months ahead must not destroy a key.
+    /// Returns whether a DNSSEC key of the zone `origin` can be deleted: `is_expired` has been true in all
+    /// calls for a day, and, for a key-signing key, the parent confirms that it has no DS record for it. The
+    /// delay keeps a clock that briefly jumps months ahead from destroying a key.
     fn can_delete_key(&self, origin: &Name, key: &DnssecKey, is_expired: bool) -> bool {
         let mut expired_since = lock_ignore_poison(&self.expired_since);
         if !is_expired {

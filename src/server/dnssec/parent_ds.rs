@@ -93,7 +93,8 @@ impl ParentDsTracker {
         }
     }
 
-    /// Returns the latest DS response from the zone's parent.
+    /// Returns the parent zone's latest response to a DS query for the zone `origin`, or `None` if there has
+    /// been none.
     pub(crate) fn last_response(&self, origin: &Name) -> Option<Arc<ParentDs>> {
         lock_ignore_poison(&self.responses).get(origin).map(|(_, parent)| Arc::clone(parent))
     }
@@ -108,7 +109,8 @@ impl ParentDsTracker {
             || is_ds_in_effect(lock_ignore_poison(&self.trusted).zones.get(origin), unix_now().as_secs())
     }
 
-    /// Returns whether there is neither stored state nor a recent response about the zone's DS records.
+    /// Returns whether it is unknown if the parent zone has DS records for the zone `origin`, because there
+    /// is neither stored state nor a recent response.
     pub(crate) fn is_ds_status_unknown(&self, origin: &Name) -> bool {
         let is_fresh = |(queried_at, _): &(Instant, Arc<ParentDs>)| queried_at.elapsed() < FAST_POLL_INTERVAL;
         !lock_ignore_poison(&self.trusted).zones.contains_key(origin)
@@ -263,7 +265,8 @@ impl ParentDsTracker {
         }
     }
 
-    /// Returns a fault for each zone whose parent has DS records that match none of its keys.
+    /// Returns a fault for each DNSSEC zone of the compiled configuration `plan` whose parent has DS records
+    /// that match none of its keys in `signing`. Validation fails for such a zone.
     pub(crate) fn find_untrusted_zones(&self, signing: &SigningState, plan: &Plan) -> Vec<SigningFault> {
         let responses = lock_ignore_poison(&self.responses);
         let zones = plan.served_zones.iter().zip(&signing.zones).filter(|(zone, _)| zone.dnssec.is_some());

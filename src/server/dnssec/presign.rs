@@ -25,7 +25,8 @@ const MAX_PRESIGNED: usize = 100_000;
 /// Notifies the presigning thread that a new snapshot is current.
 pub(crate) type PresignTrigger = SyncSender<()>;
 
-/// Starts the presigning thread. It exits when the last trigger is dropped.
+/// Starts the thread that computes DNSSEC signatures ahead of queries, and returns the trigger that makes it
+/// sign the current answers again. The thread exits when the last trigger is dropped.
 ///
 /// # Errors
 /// Fails if the thread cannot be spawned.

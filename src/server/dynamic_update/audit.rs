@@ -128,7 +128,9 @@ impl UpdateAuditor {
         *count <= MAX_ENTRIES_PER_KEY
     }
 
-    /// Logs and audits a rejected change, unless the same client was recently rejected for the same cause.
+    /// Writes a rejected change to dynamic records to the server log and the audit log, unless the same
+    /// client was recently rejected for the same cause. `action` names the kind of change, `actor` is who
+    /// requested it, and `request` has its parameters.
     pub(super) async fn audit_rejection(
         &self,
         action: &'static str,
@@ -232,8 +234,8 @@ pub(super) fn describe_action(action: &str) -> &'static str {
     }
 }
 
-/// Logs a change to dynamic records and who requested it, or its rejection if `done` is false. ACME
-/// challenges have their own log target.
+/// Logs a change to dynamic records and who requested it, or its rejection if `done` is false. `action` is
+/// the kind of change; `challenge` (an ACME challenge) has its own log target.
 fn log_change(
     action: &str,
     done: bool,

@@ -72,7 +72,8 @@ impl UpdateService {
         UpdateService { context: context.clone(), fleet }
     }
 
-    /// Processes an UPDATE message signed with `key`, and returns the response code.
+    /// Processes a DNS UPDATE (RFC 2136) `message` from `client_ip` that was signed with the TSIG key named
+    /// `key`, and returns the response code.
     pub(crate) async fn handle_update(
         &self,
         message: Box<[u8]>,
@@ -180,7 +181,8 @@ impl UpdateService {
     }
 }
 
-/// Converts the rejection of an operator's change to the error of the admin request.
+/// Converts the rejection of an operator's change to dynamic records into an admin API error: a storage error
+/// if it could not be saved, "unavailable" for any other SERVFAIL, and otherwise a conflict.
 fn to_admin_error(rejection: &UpdateRejection) -> AdminError {
     let kind = match rejection.response {
         response if response == PERSIST_FAILED => AdminErrorKind::Storage,

@@ -293,8 +293,8 @@ impl Fleet {
         }
     }
 
-    /// Returns the time remaining until `deadline_ms`, which is Unix time on the clock of the command's
-    /// author.
+    /// Returns the time remaining until `deadline_ms`, a Unix time in the operator command `envelope`.
+    /// Corrects for the clock offset of the fleet nameserver that issued the command.
     fn time_until(&self, deadline_ms: u64, envelope: &CommandEnvelope) -> Duration {
         envelope.remaining_time(
             deadline_ms,

@@ -106,7 +106,8 @@ impl FleetFaultDetail {
 }
 
 impl FleetHandle {
-    /// Returns the fleet if this server has joined it.
+    /// Returns this server's membership in its fleet (the nameservers that share state), or `None` if it has
+    /// not joined one.
     pub(crate) fn get(&self) -> Option<&Arc<Fleet>> {
         self.fleet.get()
     }
@@ -118,12 +119,14 @@ impl FleetHandle {
         self.faults.clear(FleetFault::NotJoined);
     }
 
-    /// Returns why this server has not joined its fleet, or `None` if there is no such fault.
+    /// Returns why this server has failed to join its fleet (the nameservers that share state), or `None` if
+    /// there is no such failure.
     pub(crate) fn join_error(&self) -> Option<String> {
         self.faults.join_fault().map(|detail| detail.reason)
     }
 
-    /// Returns the fleet's part of `/status`, which is null without `[fleet]`.
+    /// Returns the section of `/status` about the fleet (the nameservers that share state), including any
+    /// failure to join it. The value is null if no `[fleet]` is configured.
     pub(crate) fn status_json(&self) -> Value {
         let mut json = self.get().map_or(Value::Null, |fleet| fleet.status_json());
         if let Some(FleetFaultDetail { server, since, reason }) = self.faults.join_fault() {

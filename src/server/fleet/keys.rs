@@ -84,7 +84,8 @@ impl Fleet {
         }
     }
 
-    /// Stores a DNSSEC key published by the peer `owner`, retrying in the background if the write fails.
+    /// Saves to the state directory a DNSSEC key that the fleet peer `owner` gossiped as the JSON `value`,
+    /// unless the stored version is at least as new. Retries in the background if the write fails.
     pub(super) fn store_peer_key(&self, owner: &Arc<str>, value: &str) {
         let (state, owner) = (self.shared.state_dir.clone(), Arc::clone(owner));
         let Ok(key) = serde_json::from_str::<DnssecKeyBundle>(value) else { return };

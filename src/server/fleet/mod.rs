@@ -121,6 +121,7 @@ pub(crate) struct Fleet {
 }
 
 impl std::fmt::Debug for Fleet {
+    /// Formats only this server's name in the fleet.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Fleet").field("name", &self.signer.name).finish_non_exhaustive()
     }
@@ -190,8 +191,9 @@ struct JoinContext {
     gossip: Arc<OnceLock<GossipHandle>>,
 }
 
-/// Reads this server's fleet credentials, and creates from them the signer for its gossip values and the mesh
-/// that manages connections to peers.
+/// Prepares this server to join its fleet (the nameservers that share state): loads its certificate and key,
+/// and creates from them the signer for the values that it gossips and the manager of its connections to
+/// peers.
 ///
 /// # Errors
 /// The credentials are missing or unusable.

@@ -286,8 +286,9 @@ impl CommandGuard<'_> {
         [immediate].into_iter().chain(scheduled).collect()
     }
 
-    /// Gossips the records at these ACME challenge names, for servers that record replication does not reach.
-    /// Returns the reachable peers that lack the change, since a CA might query one of them.
+    /// Gossips the TXT records at the ACME challenge names `owners`, as changed by `who`, for fleet
+    /// nameservers that ordinary record replication does not reach. Returns the reachable peers that lack the
+    /// change, since a CA might query one of them.
     pub(super) async fn propagate_challenges(self, owners: &BTreeSet<&Name>, who: &str) -> Vec<Arc<str>> {
         let mut subjects = Vec::new();
         for owner in owners {

@@ -141,7 +141,8 @@ impl Fleet {
         }))
     }
 
-    /// Returns the peers that are currently connected.
+    /// Returns the record replication state of each fleet nameserver that is currently connected, starting
+    /// replication with any that is new.
     pub(super) fn connected_peers(self: &Arc<Fleet>) -> Vec<Arc<ReplicationPeer>> {
         self.mesh.connected_peers().iter().map(|(name, _)| self.get_or_start_peer(name)).collect()
     }
@@ -258,8 +259,8 @@ impl Fleet {
         unconfirmed
     }
 
-    /// Returns whether the member `name` is reachable. A peer that is not in the fleet view counts as
-    /// reachable.
+    /// Returns whether the nameserver `name` in this server's fleet is currently reachable. One that is not
+    /// among the known members counts as reachable.
     fn is_peer_reachable(&self, name: &Arc<str>) -> bool {
         let is_reachable = self.reachability_check();
         lock_ignore_poison(&self.view).members.get(name).is_none_or(|member| is_reachable(name, member))

@@ -44,8 +44,9 @@ pub(super) struct StoredFleetSync {
 }
 
 impl StoredFleetSync {
-    /// Reads what the previous run saved about its sync with the fleet. Logs an error and starts over if the
-    /// file is unusable.
+    /// Reads what the previous run saved about its fleet of nameservers: whether it has received their shared
+    /// state, and its votes on who generates DNSSEC keys. Logs an error and starts over if the file is
+    /// unusable.
     pub(super) fn load(state_dir: &Path) -> StoredFleetSync {
         state::read_fleet_sync(state_dir).unwrap_or_else(|message| {
             tracing::error!(target: "steerdns::server::fleet", "{message}");
@@ -55,8 +56,9 @@ impl StoredFleetSync {
 }
 
 impl FleetHandle {
-    /// Creates the handle of a server that has not joined its fleet yet. If the fleet shares a CA key and
-    /// this server has never received the fleet's state, the server is not ready until it has.
+    /// Creates the handle through which this server reaches its fleet (the nameservers that share state) once
+    /// it has joined. If the fleet shares a CA key and this server has never received the fleet's state,
+    /// `/readyz` fails until it has.
     pub(crate) fn new(config: &ServerConfig, stats: &Arc<ServerStats>) -> FleetHandle {
         let mut handle = FleetHandle::default();
         if config.fleet.as_ref().is_some_and(|fleet| fleet.value.ca_key_file.is_some())
@@ -108,9 +110,9 @@ impl Fleet {
         lock_ignore_poison(&self.view).key_elections.get(&zone_id(origin)).cloned()
     }
 
-    /// Updates whether this server is synced with its fleet and its votes on who generates DNSSEC keys, saves
-    /// them, and then gossips them. `key_names` are the DNSSEC keys on disk, which must have been gossiped
-    /// already.
+    /// Updates, saves and then gossips whether this server has received the shared state of its fleet of
+    /// nameservers, and its votes on which server generates a zone's first DNSSEC keys. `key_names` are the
+    /// DNSSEC keys on disk, which must have been gossiped already.
     pub(super) async fn publish_sync_state(&self, key_names: &[String]) {
         let unreached = self.unreached_peers();
         self.advance_first_sync(&unreached);
@@ -165,9 +167,9 @@ impl Fleet {
         );
     }
 
-    /// Returns the other fleet members as voters on who generates DNSSEC keys, and the zones for which any
-    /// member has keys. `voters` are the members already known to support such votes, and `key_names` are
-    /// this server's own keys.
+    /// Returns the other nameservers in the fleet with their votes on which server generates a zone's first
+    /// DNSSEC keys, and the zones for which any member already has keys. `voters` are the members already
+    /// known to support such votes, and `key_names` are this server's own keys.
     fn survey_peers(
         &self,
         voters: &BTreeSet<Arc<str>>,
@@ -188,7 +190,8 @@ impl Fleet {
         (peers, zones)
     }
 
-    /// Returns the zones that are configured for DNSSEC but that this server cannot sign, by [`zone_id`].
+    /// Returns the zones that are configured for DNSSEC but that this server cannot sign. Each is identified
+    /// by its [`zone_id`], the lowercase prefix of its key file names.
     fn signed_zones_without_signer(&self) -> BTreeSet<String> {
         let snapshot = arc_swap::Guard::into_inner(self.shared.snapshot_cell.load());
         (0..)

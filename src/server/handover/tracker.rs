@@ -53,8 +53,9 @@ struct HandoverProgress {
 }
 
 impl HandoverTracker {
-    /// Creates the handover state of a server that starts with the settings `startup_config`. `state` is
-    /// `Running` if that start is itself part of a handover.
+    /// Creates the tracker that accepts `steerdns replace` requests and reports the progress of the handover,
+    /// in which a new server process replaces this one without downtime. `startup_config` has the settings
+    /// that this server starts with, and `state` is `Running` if that start is itself part of a handover.
     pub(crate) fn new(
         startup_config: &Arc<ServerConfig>,
         audit_log: &Arc<AuditLog>,
@@ -71,7 +72,8 @@ impl HandoverTracker {
         }
     }
 
-    /// Returns the state of the current or latest handover, and the ID of this process.
+    /// Returns the state and outcome of the current or latest handover (the replacement of this server
+    /// process with a new one), and the PID of this process.
     pub(crate) fn status(&self) -> ReplaceStatus {
         let progress = self.lock();
         ReplaceStatus { state: progress.state, outcome: progress.outcome.clone(), pid: std::process::id() }

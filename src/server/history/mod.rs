@@ -96,8 +96,8 @@ impl HistoryWriter {
         history
     }
 
-    /// Starts writing to disk. This is separate from `new`, because a second server that is denied the state
-    /// directory must not write to it.
+    /// Starts the background thread that writes the event history to the state directory of `server`. This is
+    /// separate from `new`, because a second server that is denied the state directory must not write to it.
     fn start_writing(&self, server: &ServerConfig, stats: &Arc<ServerStats>) {
         let state_writer = StateWriter::start(stats, |body| {
             Some(spawn_named("history", || {

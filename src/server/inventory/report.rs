@@ -45,8 +45,8 @@ fn describe_event(event: &MembershipEvent) -> String {
     format!("inventory of cluster {}: {changes}", event.cluster)
 }
 
-/// Queues a write of the nodes that clusters have from their external inventories to the state directory.
-/// `publisher` owns the serving state.
+/// Queues a write to the state directory of the node lists that clusters got from their external inventories
+/// (service discovery sources). `publisher` owns the serving state, which holds these lists.
 pub(crate) fn persist_memberships(context: &ServerContext, publisher: &Publisher) {
     let (state_dir, memberships) = (context.state_dir.clone(), publisher.memberships().clone());
     context.state_writer.enqueue(MEMBERSHIPS_FILE, move || {

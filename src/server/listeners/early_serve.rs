@@ -96,8 +96,8 @@ impl ListenerState {
         }
     }
 
-    /// Lists each listener as `KIND on ADDRESS`, whether or not its threads have started. See
-    /// [`BoundListeners::describe`].
+    /// Describes the server's DNS listeners, each as its protocol and address in the form `KIND on ADDRESS`,
+    /// whether or not their threads have started. See [`BoundListeners::describe`].
     pub(crate) fn describe(&self) -> String {
         match self {
             ListenerState::Serving(dns_threads) => dns_threads.description.clone(),

@@ -77,7 +77,8 @@ impl BoundListeners {
         Ok(result)
     }
 
-    /// Lists each listener as `KIND on ADDRESS`, a form that scripts search for.
+    /// Describes the DNS listeners, each as its protocol and address in the form `KIND on ADDRESS`, which
+    /// scripts search for.
     pub(crate) fn describe(&self) -> String {
         let mut listeners: Vec<String> =
             self.addresses.iter().map(|address| format!("DNS on {address}")).collect();
@@ -189,7 +190,8 @@ impl BoundListeners {
     }
 }
 
-/// Returns the number of UDP threads per address.
+/// Returns how many threads serve UDP on each listen address: the configured number, or one per core if that
+/// is 0. The Hickory engine always uses one.
 pub(crate) fn udp_thread_count(config: &ServerConfig) -> usize {
     match (config.udp.engine, config.udp.threads) {
         (UdpEngine::Hickory, _) => 1,

@@ -36,7 +36,8 @@ impl XdpEngine {
     }
 }
 
-/// Always fails, which tells `steerdns check` why the server would use sockets.
+/// Always fails, because this is the stub for platforms other than Linux, which have no XDP. The error tells
+/// `steerdns check` why the server would use ordinary sockets.
 pub fn check_xdp_support(_: &XdpConfig, _: &[SocketAddr]) -> Result<String, String> {
     Err(UNSUPPORTED.into())
 }

@@ -193,7 +193,8 @@ impl QueryLogger {
     }
 }
 
-/// Writes one exchange to the query log.
+/// Writes one DNS query and its response code to the query log, and counts it in `stats`. `settings` says
+/// whether IP addresses are logged in full.
 fn log_query(exchange: &TappedExchange<'_>, settings: QueryLogConfig, stats: &ServerStats) {
     let QueryLogEntry { client, resolver, transport, name, qtype, rcode, cluster, reason } =
         QueryLogEntry::from_exchange(exchange, !settings.full_addresses);

@@ -10,12 +10,14 @@ use crate::process::threads::spawn_named;
 pub(crate) struct StartGate(Option<Arc<OnceLock<()>>>);
 
 impl StartGate {
-    /// Creates a gate whose threads wait for [`StartGate::open`].
+    /// Creates a gate for spawning threads that block, before doing any work, until [`StartGate::open`] is
+    /// called.
     pub(crate) fn new_closed() -> StartGate {
         StartGate(Some(Arc::default()))
     }
 
-    /// Lets all threads that were spawned through this gate run.
+    /// Releases the threads that were spawned through this gate and are blocked until it opens. Threads
+    /// spawned later run immediately.
     pub(crate) fn open(&self) {
         if let Some(opened) = &self.0 {
             let _ = opened.set(());

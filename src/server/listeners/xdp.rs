@@ -37,7 +37,8 @@ pub(crate) struct XdpEngine {
 }
 
 impl XdpEngine {
-    /// Attaches XDP for the bound addresses, or returns a message that explains why it is unavailable.
+    /// Attaches an XDP program to the configured network interface, to receive the UDP queries for the bound
+    /// addresses in `listen`. The error explains why XDP is unavailable.
     pub(crate) fn attach(xdp_config: &XdpConfig, listen: &[SocketAddr]) -> Result<XdpEngine, String> {
         let filter = XdpAttachment::attach(&xdp_config.interface.value, listen, xdp_config.zero_copy);
         let (filter, queues) = filter.map_err(|reason| reason.describe(&xdp_config.interface.value))?;
@@ -159,8 +160,8 @@ pub fn withhold_capabilities(config: &ServerConfig) {
     }
 }
 
-/// Drops the capabilities granted for XDP, whether or not it was attached. Retains CAP_NET_RAW if `icmp`
-/// checks depend on it.
+/// Drops the Linux capabilities granted for XDP from all threads, whether or not XDP was attached. Retains
+/// CAP_NET_RAW if `icmp` health checks in the compiled configuration `plan` depend on it.
 pub(crate) fn drop_capabilities(config: &ServerConfig, plan: &Plan) {
     if config.udp.xdp.is_none() {
         return;

@@ -9,7 +9,7 @@ use steerdns_core::authority::snapshot::Snapshot;
 use steerdns_core::health::verdict::Verdict;
 
 /// Formats the server's state as one line, such as `serving 2 zones; 35 of 36 targets up`, followed by a
-/// summary of any problems.
+/// summary of any problems. A target is one health check of one node address.
 pub(crate) fn format_status_line(snapshot: &Snapshot, stats: &ServerStats) -> String {
     let all_targets =
         || snapshot.pools.iter().flat_map(|pools| &pools.targets).filter(|target| !target.is_starting);

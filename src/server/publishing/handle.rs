@@ -195,7 +195,9 @@ impl ServerHandle {
         }
     }
 
-    /// Appends a warning to `message` if a change meant for the whole fleet reached only this server.
+    /// Appends a warning to the operator's reply `message` if a change reached only this server because it
+    /// has failed to join its fleet of nameservers. `local_only` means that the change was meant for this
+    /// server only, and suppresses the warning.
     fn append_fleet_warning(&self, message: String, local_only: bool) -> String {
         match self.fleet.join_error().filter(|_| !local_only) {
             Some(reason) => {

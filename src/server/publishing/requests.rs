@@ -124,6 +124,7 @@ pub(crate) struct ReloadError {
 }
 
 impl From<AdminError> for ReloadError {
+    /// Converts an admin API error to a reload failure that consists of this one error.
     fn from(error: AdminError) -> ReloadError {
         let first_error = error.message.lines().next().unwrap_or_default().to_owned();
         ReloadError { error, first_error, other_errors: 0 }

@@ -27,7 +27,8 @@ pub(crate) struct EncryptedStats {
 }
 
 impl EncryptedStats {
-    /// Writes the metrics of the encrypted listeners.
+    /// Writes the Prometheus metrics of the HTTPS, DNS over TLS and DNS over QUIC listeners: connections,
+    /// time until the certificate expires, and video players' reports.
     pub(super) fn write_metrics(&self, text: &mut Exposition) {
         stream::ConnectionCounters::write_metrics(&self.tls_counters, "steerdns_tls_", "TLS", text);
         if !self.quic_counters.is_empty() {

@@ -23,7 +23,8 @@ pub(crate) struct ListenerStats {
 }
 
 impl ListenerStats {
-    /// Records that a listener could not be opened at startup, for the reason in `message`.
+    /// Records for alerting that a listener could not be opened at startup, for the reason in `message`.
+    /// `now` is Unix time.
     pub(crate) fn record_closed(&self, message: Arc<str>, now: Duration) {
         let mut closed = lock_ignore_poison(&self.closed);
         closed.0.push(message);
@@ -50,8 +51,9 @@ impl ListenerStats {
         pending.0.iter().map(|setting| setting.trim_matches('`').to_owned()).collect()
     }
 
-    /// Returns the alert conditions about closed listeners, missing addresses and a pending restart.
-    /// `is_assigned` returns whether the machine has a listen address at the moment.
+    /// Returns the reasons to alert about listeners that could not be opened, listen addresses that the
+    /// machine does not have, and changed settings that need a restart. `is_assigned` returns whether the
+    /// machine has a listen address at the moment, and `now` is Unix time.
     pub(crate) fn alert_conditions(
         &self,
         is_assigned: impl Fn(SocketAddr) -> bool,

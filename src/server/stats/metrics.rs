@@ -17,7 +17,8 @@ use steerdns_core::topology::geo::embedded::BuiltinTable;
 use steerdns_net::stream::ConnectionCounters;
 
 impl ServerStats {
-    /// Renders all metrics.
+    /// Renders the server's query, connection, health check, reload and other statistics as Prometheus
+    /// metrics. `snapshot` is the state from which queries are answered.
     pub fn render_metrics(&self, snapshot: &Snapshot, now: Instant) -> Exposition {
         let mut text = Exposition::default();
         let version = env!("CARGO_PKG_VERSION");

@@ -154,7 +154,8 @@ struct ReloadStats {
 }
 
 impl ServerStats {
-    /// Creates empty stats for a server that starts at `now`.
+    /// Creates the shared counters and status records behind the metrics, `/status` and alerts, all empty,
+    /// for a server that starts at `now`.
     pub fn new(now: Instant) -> ServerStats {
         ServerStats {
             started: now,
@@ -244,12 +245,12 @@ impl ServerStats {
         lock_ignore_poison(&self.secondaries)
     }
 
-    /// Returns the secondaries that are out of date.
+    /// Returns the secondary nameservers that serve an outdated version of a zone.
     pub(crate) fn lagging_secondaries(&self) -> Vec<LaggingSecondary> {
         lock_ignore_poison(&self.lagging_secondaries).clone()
     }
 
-    /// Sets the secondaries that are out of date.
+    /// Replaces the list of secondary nameservers that serve an outdated version of a zone.
     pub(crate) fn set_lagging_secondaries(&self, lagging: Vec<LaggingSecondary>) {
         *lock_ignore_poison(&self.lagging_secondaries) = lagging;
     }
@@ -294,7 +295,8 @@ impl ServerStats {
         &self.dnstap
     }
 
-    /// Returns the results of authenticated UPDATEs.
+    /// Returns the statistics of authenticated DNS UPDATE requests, such as how many were accepted or
+    /// rejected.
     pub(crate) fn updates(&self) -> &UpdateStats {
         &self.updates
     }
@@ -399,7 +401,8 @@ impl ServerStats {
         Arc::clone(&lock_ignore_poison(&self.geo_sources))
     }
 
-    /// Creates and registers the counters for a new query thread.
+    /// Creates the counters for the queries that one thread receives over `transport` and the IP `family`,
+    /// and registers them so that the metrics include them.
     pub(crate) fn register_query_counters(
         &self,
         transport: Transport,
@@ -531,7 +534,8 @@ impl ServerStats {
         self.health.record_removal(spec, failure, now);
     }
 
-    /// Counts an accepted or rejected reload.
+    /// Counts an accepted or rejected configuration reload in the metrics. If it was accepted, stores `now`
+    /// as the time at which the configuration was loaded.
     pub(crate) fn record_reload(&self, is_accepted: bool, now: Instant) {
         self.reloads.counts[usize::from(!is_accepted)].increment();
         self.reloads.is_rejected.store(!is_accepted, Ordering::Relaxed);
@@ -540,7 +544,8 @@ impl ServerStats {
         }
     }
 
-    /// Stores the state of the tracked git repository.
+    /// Stores the sync state (such as the active commit and any fetch error) of the git repository that holds
+    /// the configuration, for `/status` and the metrics.
     pub(crate) fn set_repository_state(&self, repository: GitSyncState) {
         *lock_ignore_poison(&self.repository) = Some(Arc::new(repository));
     }
@@ -551,7 +556,7 @@ impl ServerStats {
         lock_ignore_poison(&self.repository).clone()
     }
 
-    /// Counts a git fetch.
+    /// Counts a successful or failed fetch of the configuration's git repository in the metrics.
     pub(crate) fn record_fetch(&self, is_success: bool) {
         self.fetches[usize::from(!is_success)].increment();
     }

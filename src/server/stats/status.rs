@@ -271,7 +271,8 @@ fn target_status(
     }
 }
 
-/// Builds the status of the tracked git repository.
+/// Builds the `/status` entry for the git repository that holds the configuration: its active, newest, pinned
+/// and rejected commits, and any fetch failure.
 fn repository_status(state: &GitSyncState) -> status::RepositoryStatus {
     let GitSyncState {
         branch,

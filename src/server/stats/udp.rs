@@ -50,7 +50,8 @@ impl UdpStats {
         lock_ignore_poison(&self.queues).iter().map(|queue| queue.dropped.count()).sum()
     }
 
-    /// Writes the XDP metrics.
+    /// Writes the Prometheus metrics for XDP: whether the server has fallen back to ordinary UDP sockets, and
+    /// how many packets it received through XDP.
     pub(super) fn write_metrics(&self, text: &mut Exposition) {
         let is_failing = self.active_engine().why_not_xdp.is_some();
         let help = "Whether the server has fallen back from XDP to regular UDP sockets (1) or not (0). \

@@ -75,7 +75,8 @@ pub(crate) struct UpdateStats {
 }
 
 impl UpdateStats {
-    /// Records an UPDATE that was applied.
+    /// Counts a DNS UPDATE that was applied, and reports it to the tracker that alerts about repeatedly
+    /// rejected UPDATEs.
     pub(crate) fn record_success(&self, attempt: &UpdateAttempt) {
         self.count_result(attempt, UpdateResult::Accepted);
         lock_ignore_poison(&self.rejections).record_accepted(&attempt.source, &attempt.names);
@@ -114,7 +115,8 @@ impl UpdateStats {
         lock_ignore_poison(&self.rejections).conditions(now)
     }
 
-    /// Writes the UPDATE counters.
+    /// Writes the `steerdns_updates_total` metric: the number of authenticated DNS UPDATE requests by zone,
+    /// sender and result.
     pub(super) fn write_metrics(&self, text: &mut Exposition) {
         let help = "Total number of authenticated DNS UPDATE requests. `result` is `accepted`, `rejected`, \
                     `prerequisite_failed` or `failed` (SERVFAIL). `by` identifies the signing key and is a \

@@ -21,7 +21,8 @@ struct FileWriteStatus {
 }
 
 impl WriteErrorTracker {
-    /// Records that the state as of `as_of` is on disk. Returns `true` if writes were failing until now.
+    /// Records that a write of the state file `file` succeeded, so that its content as of `as_of` is on disk.
+    /// Returns `true` if writes of that file were failing until now.
     pub(crate) fn record_success(&self, file: &'static str, as_of: Instant) -> bool {
         let mut files = lock_ignore_poison(&self.0);
         let status = files.entry(file).or_default();
@@ -29,7 +30,8 @@ impl WriteErrorTracker {
         status.fault.take().is_some()
     }
 
-    /// Records that a write failed at Unix time `now`. Returns `true` if writes were not already failing.
+    /// Records that writing the state file `file` failed with the error `message` at Unix time `now`. Returns
+    /// `true` if writes of that file were not already failing.
     pub(crate) fn record_failure(&self, file: &'static str, message: &str, now: Duration) -> bool {
         let mut files = lock_ignore_poison(&self.0);
         let status = files.entry(file).or_default();

@@ -385,8 +385,8 @@ fn describe_new_last_resorts(before: &Snapshot, after: &Snapshot) -> Vec<String>
 }
 
 /// Returns warning text with one line for each service that the override `entry` (such as a drain) leaves
-/// without a healthy node, and for each cluster that it takes below `min_nodes`. The flag tells whether any
-/// service is left without a node.
+/// without a healthy node, and for each cluster that it takes below `min_nodes`. Also returns whether any
+/// service is left without a node. `before` and `after` are the serving state without and with the override.
 fn describe_shortfalls(
     publisher: &Publisher,
     entry: &RuntimeOverride,

@@ -80,8 +80,9 @@ impl SerialStore {
         self.checkpoints.lock().ok()?.get(origin).copied()
     }
 
-    /// Records the SOA serials of the zone versions offered to secondaries, and waits for the disk write. The
-    /// flag marks zones whose serials this server generates, for which only newer serials are recorded.
+    /// Records the SOA serials of the zone versions offered to secondaries, and waits for the disk write.
+    /// Each version is paired with `true` if this server generates that zone's serials, in which case only a
+    /// newer serial is recorded.
     fn record_versions<'e>(&self, versions: impl Iterator<Item = (&'e ZoneVersion, bool)>) {
         let Ok(mut checkpoints) = self.checkpoints.lock() else { return };
         let mut changed = false;

@@ -278,7 +278,8 @@ impl LogScanner<'_> {
         });
     }
 
-    /// Reads the samples from concatenated lists of SRT connections, as MediaMTX's API returns them.
+    /// Reads the round-trip time samples from a log of concatenated API responses of the MediaMTX streaming
+    /// server, each a list of its SRT connections. Counts invalid responses as skipped.
     fn scan_srt_lists(&mut self, text: impl BufRead) -> io::Result<()> {
         srt::parse_srt_connections(text, |item| match item {
             SrtListItem::Sample(sample) => {

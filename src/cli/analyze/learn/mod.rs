@@ -178,8 +178,9 @@ impl LearnArgs {
     }
 }
 
-/// Returns a warning that names the clusters for which all `rows` of a learned RTT table are estimates. CDNs
-/// and other external targets are exempt, because their logs are rarely available.
+/// Returns a warning that names the configured clusters that had no usable samples in the access logs, so
+/// that all their `rows` in the round-trip time table are distance-based estimates. CDNs and other external
+/// host names are exempt, because their logs are rarely available.
 fn warn_about_unmeasured_clusters(rows: &[RttRow], inventory: &Inventory) -> Option<String> {
     let mut is_measured = vec![false; inventory.clusters.len()];
     for row in rows {

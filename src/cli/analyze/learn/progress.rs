@@ -28,7 +28,8 @@ pub(super) struct ProgressReader<'p> {
 }
 
 impl LogProgress {
-    /// Starts tracking the progress of reading logs whose combined size is `total_bytes`, if that is known.
+    /// Creates the progress indicator that is shown on a terminal while access logs are read. `total_bytes`
+    /// is their combined size, if that is known.
     pub(super) fn new(total_bytes: Option<u64>) -> LogProgress {
         let next_update = io::stderr().is_terminal().then(|| Instant::now() + FIRST_UPDATE_DELAY);
         LogProgress { total_bytes, read_bytes: 0, next_update, is_visible: false }

@@ -51,8 +51,9 @@ impl SampleRules<'_> {
 }
 
 impl<'a> LogSampleSink<'a> {
-    /// Creates a sink that adds the valid samples of the access log with index `log` to `collector`, and
-    /// counts the others in `skipped`. `argument_cluster` is the cluster in `CLUSTER=FILE`.
+    /// Creates a sink for the round-trip time samples of the access log with index `log`. It validates them
+    /// against `rules`, adds the valid ones to `collector`, and counts the others in `skipped`.
+    /// `argument_cluster` is the cluster that a `CLUSTER=FILE` argument assigns the whole log to.
     pub(super) fn new(
         rules: &'a SampleRules<'a>,
         collector: &'a mut SampleCollector,
@@ -73,7 +74,8 @@ impl<'a> LogSampleSink<'a> {
         }
     }
 
-    /// Counts a skipped line of this log. `describe` may return an example for the summary.
+    /// Counts a line of this access log as skipped for `reason`. `describe` may return an example of such a
+    /// line for the summary that `steerdns learn` prints.
     pub(super) fn skip_line(&mut self, reason: SkipReason, describe: impl FnOnce() -> Option<String>) {
         self.skipped.count(reason, self.log, describe);
     }
@@ -109,7 +111,9 @@ impl<'a> LogSampleSink<'a> {
         }
     }
 
-    /// Ends the access log at `path`, and returns the warnings about its samples.
+    /// Finishes reading the access log at `path`, and processes the round-trip time samples that are still
+    /// buffered. Returns warnings about conflicting cluster names, a likely wrong time unit, and unusable
+    /// timestamps.
     pub(super) fn finish(mut self, path: &str) -> Vec<String> {
         self.release_held_samples();
         let inventory = self.rules.inventory;

@@ -47,7 +47,8 @@ pub(super) struct SkippedLines {
 }
 
 impl SkipReason {
-    /// Returns the words that follow "skipped 3 lines" in the summary, and a hint on how to fix those lines.
+    /// Describes this reason for skipping access log lines, as the words that follow "skipped 3 lines" in the
+    /// summary, such as "longer than 64 KiB". Also returns a hint on how to fix those lines, if there is one.
     fn describe(self) -> (String, Option<String>) {
         let fixed = |reason: &str, hint: Option<&str>| (reason.to_owned(), hint.map(str::to_owned));
         match self {
@@ -72,7 +73,8 @@ impl SkipReason {
 }
 
 impl SkipCounts {
-    /// Counts a line of the log with this index. Calls `describe` only until it returns an example.
+    /// Counts one skipped line of the access log with index `log`. `describe` may return an example of such a
+    /// line for the summary, and is called only while there is no example yet.
     fn count(&mut self, log: usize, describe: impl FnOnce() -> Option<String>) {
         *self.by_log.entry(log).or_default() += 1;
         if self.example.is_none() {
@@ -106,7 +108,8 @@ impl SkipCounts {
 }
 
 impl SkippedLines {
-    /// Counts a skipped line of the log with this index. `describe` may return an example for the summary.
+    /// Counts a line of the access log with index `log` as skipped for `reason`. `describe` may return an
+    /// example of such a line for the summary.
     pub(super) fn count(
         &mut self,
         reason: SkipReason,
@@ -128,8 +131,9 @@ impl SkippedLines {
         }
     }
 
-    /// Formats the skipped log lines, the most common reason first. `paths` holds each log's path, and
-    /// `cluster_keys` the names of the configured clusters.
+    /// Formats a summary of the access log lines that `steerdns learn` skipped, with a count for each reason,
+    /// the most common first. `paths` holds each log's path, and `cluster_keys` the names of the configured
+    /// clusters, for "did you mean" hints.
     pub(super) fn format_summary(mut self, paths: &[String], cluster_keys: &[&str]) -> String {
         let mut unknown: Vec<(String, SkipCounts)> = self.by_unknown_cluster.into_iter().collect();
         unknown.sort_by_key(|(_, counts)| Reverse(counts.total()));
@@ -155,7 +159,8 @@ impl SkippedLines {
     }
 }
 
-/// Returns a hint on how to read log lines that have the unknown cluster `name`.
+/// Returns a hint on which `steerdns learn` options to use for access log lines whose cluster column holds
+/// `name`, which is not a configured cluster.
 fn suggest_fix_for_unknown_cluster(name: &str) -> &'static str {
     // A number may be the RTT, in which case ignoring it would select the wrong column.
     if name.parse::<f64>().is_ok() {

@@ -91,7 +91,9 @@ impl RttDistribution {
 }
 
 impl UnitChecker {
-    /// Creates a checker for the round-trip times in one log, which may be for any of `cluster_count` clusters.
+    /// Creates a checker that detects whether the round-trip times in one access log are read in the wrong
+    /// unit, such as milliseconds instead of microseconds. It keeps separate statistics for each of the
+    /// `cluster_count` configured clusters.
     pub(super) fn new(cluster_count: usize) -> UnitChecker {
         UnitChecker { clusters: vec![RttDistribution::default(); cluster_count], held: Vec::new() }
     }

@@ -54,7 +54,8 @@ fn reject_body_key_for_head(
     }
 }
 
-/// Parses a table that maps JSON pointers to their expected values.
+/// Parses the TOML table of conditions that an HTTP health check sets on a JSON response body. Returns each
+/// JSON pointer with the string, number or boolean expected there, and reports and skips invalid entries.
 pub(crate) fn parse_json_expectations(
     value: &ConfigValue<'_>,
     diagnostics: &mut Vec<Diagnostic>,
@@ -169,7 +170,8 @@ pub(crate) fn parse_status_ranges(
     elements.iter().filter_map(|element| parse_status_element(element, diagnostics)).collect()
 }
 
-/// Parses one status code or range into inclusive bounds.
+/// Parses one HTTP status code or range that a health check accepts, such as `200` or `"200-299"`, into
+/// inclusive bounds. Reports an error and returns `None` if it is invalid.
 fn parse_status_element(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<(u16, u16)> {
     let range = match (value.as_integer(), value.as_str()) {
         (Some(code), _) => parse_status_range(&code.to_string()),
@@ -182,7 +184,8 @@ fn parse_status_element(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnosti
     range
 }
 
-/// Parses `200`, `200-299` or `any` into the first and last status code.
+/// Parses `200`, `200-299` or `any` into the first and last HTTP status code that a health check accepts.
+/// Returns `None` if the text is invalid.
 pub(crate) fn parse_status_range(text: &str) -> Option<(u16, u16)> {
     if text == "any" {
         // Some servers use codes above 599.

@@ -84,8 +84,8 @@ fn parse_required_path(table: &mut TableReader<'_>, diagnostics: &mut Vec<Diagno
         .unwrap_or_default()
 }
 
-/// Parses the host, headers and TLS settings for requests to `path`. Stores the path of the root certificate
-/// file in `roots`.
+/// Takes a health check's `host`, `headers` and TLS settings from `table`, for HTTP requests to `path`.
+/// Stores the path of the root certificate file in `roots`.
 fn parse_http_resource(
     table: &mut TableReader<'_>,
     path: String,

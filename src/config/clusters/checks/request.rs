@@ -43,7 +43,8 @@ pub(super) fn parse_request_path(
     Some(uri::encode_target(text))
 }
 
-/// Parses request headers in file order. Rejects `Host`.
+/// Parses a TOML table of HTTP request headers into (name, value) pairs, in file order. Reports and skips
+/// `Host`, which has a setting of its own.
 pub(super) fn parse_request_headers(
     value: &ConfigValue<'_>,
     diagnostics: &mut Vec<Diagnostic>,
@@ -60,7 +61,8 @@ pub(super) fn parse_request_headers(
     headers
 }
 
-/// Parses a header's name and value (RFC 9110 §5.1, §5.5).
+/// Parses `entry`, a TOML key and its string value, as the name and value of an HTTP header (RFC 9110 §5.1,
+/// §5.5). Reports an error and returns `None` if either is invalid.
 pub(crate) fn parse_header(
     entry: &ConfigValue<'_>,
     diagnostics: &mut Vec<Diagnostic>,

@@ -178,7 +178,8 @@ fn is_redundant_setting(setting: &BindStatement) -> bool {
     }
 }
 
-/// Returns the zone in another view that the `in-view` option of `zone` refers to.
+/// Returns the `zone` statement in another view that the `in-view` option of `zone` refers to. `statements`
+/// is the top level of the named.conf. Returns `None` if there is no such option or zone.
 fn resolve_in_view<'s>(zone: &BindStatement, statements: &'s [BindStatement]) -> Option<&'s BindStatement> {
     let name = zone.read_child("in-view")?;
     let view = statements.iter().find(|view| view.has_keyword("view") && view.arg(1) == name)?;

@@ -388,8 +388,9 @@ fn formats_by_network(value: &SourceValue) -> Vec<(ClientMatch, &SourceValue)> {
     entries.into_iter().map(|(prefix, value)| (to_clients(prefix), value)).collect()
 }
 
-/// Creates an imported service that has no addresses yet, with the highest possible TTL. The TTL is later
-/// lowered to the minimum of its records, which can exceed the domain's TTL.
+/// Creates an imported service (a name whose answer depends on the client) for `owner` in a PowerDNS geoip
+/// file, with no addresses yet and the highest possible TTL. The TTL is later lowered to the minimum of its
+/// records, which can exceed the domain's TTL.
 fn new_service(owner: Name, span: &SourceSpan) -> ImportedService {
     ImportedService::new(owner, u32::MAX, span)
 }

@@ -350,8 +350,9 @@ fn alpha3_code(code: &str) -> Option<String> {
     Some(row[..3].to_owned())
 }
 
-/// Merges the rules that match the same autonomous system and select the same DNS name, by joining their
-/// countries. If they cover all `country_count` countries, the merged rule lists none.
+/// Merges the imported `rules`, each a set of clients and the DNS name that they get, that have the same
+/// autonomous system and the same name, by joining their countries. A merged rule that covers all
+/// `country_count` countries gets an empty country list, which matches any country.
 fn merge_asn_rules(rules: Vec<(ClientMatch, &str)>, country_count: usize) -> Vec<(ClientMatch, &str)> {
     let mut merged: Vec<(ClientMatch, &str)> = Vec::new();
     for (clients, name) in rules {

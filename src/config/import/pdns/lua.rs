@@ -170,7 +170,8 @@ impl LuaParser {
         Err(format!("expected `{symbol}`, found {found}"))
     }
 
-    /// Parses the leading variable definitions, such as `local ips = {…}`.
+    /// Parses the variable definitions at the start of a Lua snippet, such as `local ips = {…}`, and stores
+    /// their values for substitution in later expressions.
     fn parse_variables(&mut self) -> Result<(), String> {
         loop {
             while self.consume_if(";") {}

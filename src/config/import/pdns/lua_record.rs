@@ -412,7 +412,8 @@ impl LuaConverter<'_> {
     }
 }
 
-/// Returns the entries of a table, or an empty slice for any other expression.
+/// Returns the entries of a Lua table, each an optional key and a value, or an empty slice for any other
+/// expression.
 fn table_entries(expr: &LuaExpr) -> &[(Option<String>, LuaExpr)] {
     if let LuaExpr::Table(entries) = expr { entries } else { &[] }
 }

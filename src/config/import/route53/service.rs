@@ -309,8 +309,8 @@ impl Route53Converter<'_> {
         }
     }
 
-    /// Warns that the Route 53 alias `record` is skipped because its target has a routing policy of its own.
-    /// Does nothing unless `is_nested`.
+    /// Warns that the Route 53 alias `record` at `owner` is skipped because its target has a routing policy
+    /// of its own that cannot be converted. `is_nested` says whether that is the case; if not, does nothing.
     fn warn_nested_routing(
         &self,
         owner: &Name,

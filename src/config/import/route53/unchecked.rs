@@ -17,7 +17,8 @@ pub(super) fn mark_unchecked(site: &mut ImportedSite) {
     site.nodes.iter_mut().for_each(|node| node.override_state = Some(("up", UNCHECKED_REASON.into())));
 }
 
-/// Removes the overrides that [`mark_unchecked`] set on the nodes of `site`, an imported address group.
+/// Stops forcing up the nodes of `site`, an imported address group, that [`mark_unchecked`] forced up because
+/// their Route 53 record had no health check. Keeps other overrides.
 pub(super) fn clear_unchecked_marks(site: &mut ImportedSite) {
     site.nodes.iter_mut().filter(|node| is_marked(node)).for_each(|node| node.override_state = None);
 }

@@ -106,7 +106,8 @@ fn collect_references(
     references
 }
 
-/// Converts an `aws_route53_health_check` to `list-health-checks` format.
+/// Converts `value`, the attributes of a Terraform `aws_route53_health_check`, to the JSON of the AWS CLI's
+/// `list-health-checks`.
 fn health_check_to_cli_json(value: &SourceValue) -> Json {
     let attr = |key: &str| value.get(key).filter(|attribute| is_set(attribute)).and_then(SourceValue::as_str);
     json!({ "Id": attr("id"), "HealthCheckConfig": {
@@ -117,7 +118,8 @@ fn health_check_to_cli_json(value: &SourceValue) -> Json {
     } })
 }
 
-/// Converts an `aws_route53_record` to `list-resource-record-sets` format.
+/// Converts `value`, the attributes of a Terraform `aws_route53_record` named `owner`, to the JSON of the AWS
+/// CLI's `list-resource-record-sets`.
 fn record_to_cli_json(value: &SourceValue, owner: &Name) -> Json {
     let record_type = string_attr(value, "type").unwrap_or_default();
     // The provider quotes the text. A `""` inside it ends one string and starts the next.

@@ -77,8 +77,8 @@ impl DnsProvider {
         found.map_or(DnsProvider::Cloudflare, |(_, provider)| provider)
     }
 
-    /// Returns the visibility of this DNS service's zones when the input files do not define them, or `None`
-    /// if public and private zones are both common.
+    /// Returns whether to assume that a zone at this DNS provider is public or private when the Terraform
+    /// files do not define the zone, or `None` if both are common.
     pub(super) fn default_visibility(self) -> Option<ZoneVisibility> {
         match self {
             DnsProvider::Route53 | DnsProvider::CloudDns => None,
@@ -127,8 +127,9 @@ impl<'s> ZoneDefinition<'s> {
         Some(ZoneDefinition { resource, provider, origin, visibility, scope: find_scope(value), keys })
     }
 
-    /// Returns whether a record's `reference` can mean this zone. A project or resource group that is unknown
-    /// on either side matches any.
+    /// Returns whether `reference`, the zone ID or name in a Terraform DNS record, can mean this zone. The
+    /// DNS provider must match, and so must the Google Cloud project or Azure resource group if both sides
+    /// specify one.
     pub(super) fn matches(&self, reference: &ZoneReference) -> bool {
         self.provider == reference.provider
             && self.keys.contains(&reference.key)
@@ -165,7 +166,8 @@ fn has_private_settings(zone: &TerraformResource) -> bool {
     signs.contains(&true)
 }
 
-/// Converts a zone ID or name to lowercase, and removes the parts that providers treat as optional.
+/// Normalizes `key`, a zone ID or name from Terraform, for comparison: converts it to lowercase, and removes
+/// the optional `/hostedzone/` prefix and trailing dot.
 fn normalize_key(key: &str) -> String {
     key.trim_start_matches("/hostedzone/").trim_end_matches('.').to_ascii_lowercase()
 }

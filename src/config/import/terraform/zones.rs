@@ -282,7 +282,7 @@ fn has_private_address(record: &TerraformResource) -> bool {
     })
 }
 
-/// Returns the zones that the resources and data sources in `state` define, each once.
+/// Returns the DNS zones that the resources and data sources in the Terraform `state` define, each once.
 fn collect_definitions(state: &TerraformState) -> Vec<ZoneDefinition<'_>> {
     let associations = state.managed_resources(&VPC_ASSOCIATION_TYPES);
     let vpc_zone_ids: Vec<&str> =

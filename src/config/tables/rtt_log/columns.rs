@@ -194,7 +194,9 @@ impl ColumnSelection {
 }
 
 impl ColumnResolver {
-    /// Finds the time, address, cluster and round-trip time among a log's columns, which are called `names`.
+    /// Finds the columns of the time, client address, cluster and round-trip time among an access log's
+    /// column `names`, and caches the result. `source` says whether the names come from a header, JSON keys
+    /// or `key=value` pairs, and `selection` holds the columns that the operator chose.
     pub(super) fn resolve(
         &mut self,
         names: &[impl AsRef<str>],
@@ -221,8 +223,10 @@ impl ColumnResolver {
 }
 
 impl ColumnIndexes {
-    /// Finds each field among the columns `names`: by the operator's selection, by a common name, or by its
-    /// place in the standard format, `[time,]address[,cluster],rtt`, if a header has that shape.
+    /// Finds the columns of the time, client address, cluster and round-trip time among an access log's
+    /// column `names`. Uses the operator's `selection`, a common name, or the position in the standard
+    /// format, `[time,]address[,cluster],rtt`, if a header has that shape. `source` says whether the names
+    /// come from a header, JSON keys or `key=value` pairs.
     fn find(
         names: &[String],
         source: NameSource,

@@ -27,7 +27,8 @@ pub(super) struct HeaderlessParser {
 }
 
 impl LogHeader {
-    /// Parses a log line as a header. Returns `None` unless it names an address or round-trip time column.
+    /// Parses an access log line as a header of column names, and finds the column positions with `resolver`.
+    /// Returns `None` unless it names a client address or round-trip time column.
     pub(super) fn parse(
         line: &str,
         options: &LogParseOptions,
@@ -111,8 +112,9 @@ impl LogHeader {
 }
 
 impl HeaderlessParser {
-    /// Parses a round-trip time sample from a log line with `key=value` pairs or selected column numbers.
-    /// Tries each separator, and returns the error for the one that gives the most fields.
+    /// Parses a round-trip time sample from an access log line by its `key=value` pairs, or by the column
+    /// numbers that the operator selected in `options`. Tries each field separator; if none works, returns
+    /// the error for the one that gives the most fields. `resolver` finds and caches the column positions.
     pub(super) fn parse_line<'t>(
         &mut self,
         line: &'t str,

@@ -98,7 +98,8 @@ impl RttLogSample<'_> {
 }
 
 impl<'o> LogLineParser<'o> {
-    /// Creates a parser for the start of an access log.
+    /// Creates a parser that extracts round-trip time samples from the lines of one access log, beginning at
+    /// its first line.
     pub fn new(options: &'o LogParseOptions) -> LogLineParser<'o> {
         LogLineParser {
             options,
@@ -166,8 +167,10 @@ impl<'o> LogLineParser<'o> {
         Ok(None)
     }
 
-    /// Parses a log line that is not JSON: as a row of the current header, in the standard format, or by its
-    /// own keys and the selected column numbers. Returns the first error that is specific to a format.
+    /// Parses a round-trip time sample from an access log line that is not JSON. Tries the columns of the
+    /// current header, then the standard format (`[time,]address[,cluster],rtt`), then `key=value` pairs and
+    /// the column numbers that the operator selected. If all fail, returns the first error that is specific
+    /// to a format.
     fn parse_text<'t>(&mut self, line: &'t str) -> Result<RttLogSample<'t>, LogLineError> {
         let mut first_error = None;
         if let Some(header) = &self.header {

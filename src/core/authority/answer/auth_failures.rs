@@ -58,7 +58,8 @@ pub struct AuthFailure {
 }
 
 impl AuthFailure {
-    /// Creates the failure for an UPDATE without a TSIG record.
+    /// Describes, for the log and metrics, the authentication failure of a DNS UPDATE from `client` that has
+    /// no TSIG record.
     pub(super) fn unsigned_update(client: IpAddr) -> AuthFailure {
         let client = client.to_canonical();
         AuthFailure {
@@ -71,13 +72,15 @@ impl AuthFailure {
         }
     }
 
-    /// Creates the failure for an UPDATE that cannot be parsed as far as its TSIG record.
+    /// Describes, for the log and metrics, the authentication failure of a DNS UPDATE from `client` that
+    /// cannot be parsed as far as its TSIG record.
     pub(super) fn malformed_update(client: IpAddr) -> AuthFailure {
         AuthFailure { cause: AuthFailureCause::Malformed, ..AuthFailure::unsigned_update(client) }
     }
 
-    /// Creates the failure for a request whose TSIG record was rejected. `query` and `parse_result` are the
-    /// results of parsing `message`.
+    /// Describes, for the log and metrics, why the TSIG record of the request `message` from `client` was
+    /// rejected. `keys` are the configured TSIG keys. `query` and `parse_result` are the results of parsing
+    /// `message`.
     pub(super) fn from_tsig_error(
         tsig_error: &TsigError,
         keys: &[Arc<TsigKey>],

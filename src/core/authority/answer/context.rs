@@ -59,8 +59,8 @@ pub(super) struct QueryOptions<'q> {
 }
 
 impl<'q> QueryOptions<'q> {
-    /// Collects the options of a query, as far as it could be parsed, and checks its cookie. `tsig` is set if
-    /// the query's TSIG was verified.
+    /// Collects the EDNS options of a query, as far as it could be parsed, and checks its cookie. `tsig` is
+    /// set if the query's TSIG was verified, and `dnssec` if the response may need DNSSEC signatures.
     pub(super) fn from_query(
         plan: &Plan,
         query: &Query,

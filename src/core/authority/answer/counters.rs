@@ -144,7 +144,8 @@ impl ZoneCounters {
 }
 
 impl QueryCounters {
-    /// Creates zeroed counters for a transport and address family.
+    /// Creates one thread's zeroed query and response counters, which the metrics label with `transport` and
+    /// `family`.
     pub fn new(transport: Transport, family: IpFamily) -> QueryCounters {
         QueryCounters {
             labels: [("proto", transport.as_str()), ("family", family.label())],

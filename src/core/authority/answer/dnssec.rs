@@ -238,7 +238,7 @@ impl<'q> ResponseSigner<'q> {
     }
 
     /// Computes the DNSSEC signature of the RRset `records` with `signing_key`, for the first time or as a
-    /// renewal, and caches it under `fingerprint`.
+    /// renewal, and caches it under `fingerprint`. `covered` gives the owner, type and original TTL to sign.
     #[cold]
     #[inline(never)]
     fn compute_signature(
@@ -298,8 +298,9 @@ impl<'q> ResponseSigner<'q> {
         Some(result)
     }
 
-    /// Writes the NSEC or NSEC3 record `link` with its signatures. Returns the number of records written, or
-    /// `Ok(None)` if they do not fit. `apex` is a compression pointer to the zone name.
+    /// Writes the NSEC or NSEC3 record with the ID `link` in `signed_zone`, and its signatures, to `out`.
+    /// Returns the number of records written, or `Ok(None)` if they do not fit. `apex` is a compression
+    /// pointer to the zone name.
     fn write_denial_proof(
         &self,
         signed_zone: SignedZone<'_>,
@@ -327,8 +328,9 @@ impl<'q> ResponseSigner<'q> {
         Ok(write())
     }
 
-    /// Returns the signed NSEC or NSEC3 record `link`, or the SOA's signatures if `link` is `None`. If the
-    /// cache has no valid entry, calls `build_record`, signs the record and caches it.
+    /// Returns the signed NSEC or NSEC3 record with the ID `link`, or the SOA's signatures if `link` is
+    /// `None`. If the cache has no valid entry for `serial` (the SOA serial, or 0 for other records), calls
+    /// `build_record`, signs the record and caches it.
     fn cached_signed_record(
         &self,
         signed_zone: SignedZone<'_>,

@@ -127,8 +127,10 @@ impl<'q> ResponseSigner<'q> {
         Ok(final_name)
     }
 
-    /// Copies the authority section of a referral or negative response into `sections` and signs it. Returns
-    /// whether its zone is signed.
+    /// Copies the `authority` records of a referral or negative response into `sections`, and adds signatures
+    /// and the DS, NSEC or NSEC3 records that validators need. `final_name` is the query name after following
+    /// CNAMEs, whose nonexistence or missing type is to be proved. Returns whether the zone is signed and the
+    /// response needs DNSSEC records.
     fn sign_authority_section(
         &self,
         authority: &[Record],
@@ -174,9 +176,9 @@ impl<'q> ResponseSigner<'q> {
         Ok(true)
     }
 
-    /// Answers an NSEC or RRSIG query at a name that has records, directly or through a wildcard. Returns
-    /// whether there are such records. One RRSIG is enough (RFC 8482 §4.1), and it is sent alone: validators
-    /// reject other records next to it as bogus.
+    /// Answers an NSEC or RRSIG query in `sections`, if `final_name` (the query name after following CNAMEs)
+    /// has records, directly or through a wildcard. Returns whether there are such records. One RRSIG is
+    /// enough (RFC 8482 §4.1), and it is sent alone: validators reject other records next to it as bogus.
     fn answer_dnssec_qtype(
         &self,
         zone: u32,
@@ -205,8 +207,8 @@ impl<'q> ResponseSigner<'q> {
         Ok(true)
     }
 
-    /// Returns the RRSIG records of an RRset, or none if the client did not request them. `wildcard` is the
-    /// source if the RRset was synthesized.
+    /// Returns the RRSIG records of `rrset`, or none if the client did not request them. `wildcard` is the
+    /// wildcard name that the RRset was synthesized from, if any, which is signed in place of its owner.
     fn sign_rrset(
         &self,
         signed_zone: SignedZone<'_>,

@@ -74,8 +74,11 @@ pub(super) fn rrsets_to_content(writes: &[Arc<RrsetWrite>]) -> WireRecordList {
     }))
 }
 
-/// Answers a name in the dynamic zone with index `zone`. A CNAME is not followed: the resolver queries its
-/// target, whose answer has its own scope (RFC 7871 §7.2.1).
+/// Answers a query for a name in the zone with index `zone`, whose records come from DNS UPDATE, by writing
+/// records at `cursor`. A CNAME is not followed: the resolver queries its target, whose answer has its own
+/// ECS scope (RFC 7871 §7.2.1).
+///
+/// `rotations` holds the round-robin counters that rotate the order of records.
 pub(super) fn answer_dynamic(
     ctx: &QueryContext<'_>,
     buf: &mut [u8],

@@ -91,8 +91,9 @@ impl ResponseSigner<'_> {
         Ok(self.write_sections(buf, start..limit, header, &sections))
     }
 
-    /// Appends RRSIG records to an RRset if the client requested them. `source` and `zone_ttl_secs` are the
-    /// RRset's owner and TTL in the zone.
+    /// Returns `rrset` with its RRSIG records appended if the client requested them. `source` and
+    /// `zone_ttl_secs` are the RRset's owner and TTL as stored in the zone, which the signature covers;
+    /// `source` may be a wildcard.
     fn append_rrsigs(
         &self,
         signed_zone: SignedZone<'_>,

@@ -64,7 +64,8 @@ pub struct QueryTotals {
 }
 
 impl QueryTotals {
-    /// Groups the counters of all threads by transport and address family.
+    /// Creates a view that sums the query counters of all threads for the metrics, grouped by transport and
+    /// address family.
     pub fn new(thread_counters: &[Arc<QueryCounters>]) -> QueryTotals {
         let mut groups: Vec<TransportTotals> = Vec::new();
         for counters in thread_counters {

@@ -33,7 +33,8 @@ pub struct BatchPrefetcher {
 }
 
 impl BatchPrefetcher {
-    /// Creates a prefetcher for batches of up to `batch_size` queries.
+    /// Creates a prefetcher, which parses a batch of up to `batch_size` received queries and loads the data
+    /// for their answers into the CPU cache before they are answered.
     pub fn new(batch_size: usize) -> BatchPrefetcher {
         let queries = (0..batch_size).map(|_| Box::default()).collect();
         BatchPrefetcher { queries, lookups: vec![PrefetchHint::default(); batch_size], has_subnets: false }
@@ -58,7 +59,8 @@ impl BatchPrefetcher {
         }
     }
 
-    /// Runs each lookup step for the first `count` queries, only to warm the CPU cache.
+    /// Runs each step of the name and client subnet lookups for the first `count` queries of the batch, only
+    /// to load their data into the CPU cache.
     fn warm_cache(&mut self, plan: &Plan, count: usize) {
         let queries = &self.queries[..count];
         let lookups = &mut self.lookups[..count];

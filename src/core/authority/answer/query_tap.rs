@@ -268,7 +268,8 @@ impl QueryTap {
         (uniform.ln() / (1.0 - rate).ln()) as u64
     }
 
-    /// Queues the captured query with its outcome and response, or counts it as dropped if the queue is full.
+    /// Queues the query that `capture_query` copied, with its `outcome` and `response`, for dnstap and the
+    /// query log. Counts it as dropped if the queue is full.
     pub fn submit(
         &mut self,
         endpoints: ExchangeEndpoints,

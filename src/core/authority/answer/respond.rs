@@ -126,7 +126,8 @@ fn parse_and_respond<const DNSSEC: bool>(
 }
 
 /// Answers packets that the fast path does not handle, such as UPDATEs, meta-queries, TSIG-signed queries,
-/// and packets that are not valid queries. `signer` is set if the query's TSIG was verified.
+/// and packets that are not valid queries. `parse_result` is the outcome of parsing the first `len` bytes of
+/// `buf` into `worker`. `signer` is set if the query's TSIG was verified.
 #[cold]
 #[inline(never)]
 #[expect(
@@ -280,8 +281,11 @@ fn answer_data_query<const DNSSEC: bool>(
     finish_response::<DNSSEC>(snapshot, query, name, buf, body, transport, options)
 }
 
-/// Writes the records that follow a CNAME chain, at `cursor`. Used when the chain ends in something other
-/// than a service's plain addresses, such as HTTPS records or a name below a DNAME.
+/// Writes the records of `end`, the final target of a CNAME chain, at `cursor`. Used when the chain ends in
+/// something other than a service's plain addresses, such as HTTPS records or a name below a DNAME.
+///
+/// `scratch` is a work buffer for name lookups, and `rotations` holds the round-robin counters that rotate
+/// the order of records.
 #[cold]
 fn answer_cname_target(
     ctx: &QueryContext<'_>,
@@ -308,6 +312,9 @@ fn answer_cname_target(
 /// addresses. Handles records that are built per query, such as HTTPS or SRV
 /// ([`ComputedAnswer`](crate::authority::plan::ComputedAnswer)), names below a DNAME, and names outside all
 /// zones (REFUSED).
+///
+/// `scratch` is a work buffer for name lookups, and `rotations` holds the round-robin counters that rotate
+/// the order of records.
 #[cold]
 fn answer_special(
     ctx: &QueryContext<'_>,
@@ -327,6 +334,9 @@ fn answer_special(
 
 /// Answers a name below `dname` with the DNAME, its synthesized CNAME and the target's records, written at
 /// `cursor`. Attributes the response to the DNAME's zone.
+///
+/// `scratch` is a work buffer for name lookups, and `rotations` holds the round-robin counters that rotate
+/// the order of records.
 fn answer_below_dname(
     ctx: &QueryContext<'_>,
     scratch: &mut QueryName,
@@ -405,8 +415,9 @@ pub(super) fn truncate_template(template: &ResponseTemplate, available: usize) -
     }
 }
 
-/// Copies the first `len` bytes of a precompiled response (`template`) to `offset` in `buf`, and shifts its
-/// compression pointers by `delta`. Returns the end offset.
+/// Copies the first `len` bytes of a precompiled response (`template`) to `offset` in `buf`. Shifts its
+/// compression pointers by `delta`, the number of bytes by which the query name is longer than the name that
+/// it was compiled for. Returns the end offset.
 #[inline(always)]
 fn copy_template(
     plan: &Plan,

@@ -177,7 +177,8 @@ impl ResponseRateLimiter {
     }
 }
 
-/// Returns the action for a response that is `excess` over the limit. Exempt networks always get `Send`.
+/// Decides whether to send, slip or drop a response to `peer`, whose network is `excess` responses over the
+/// rate limit. Exempt networks always get `Send`.
 #[cold]
 fn action_over_limit(config: &RrlConfig, peer: IpAddr, excess: u64) -> RrlAction {
     if config.exempt.iter().any(|network| network.contains(peer)) {

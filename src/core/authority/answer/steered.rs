@@ -47,8 +47,10 @@ pub(super) fn answer_steered(
 }
 
 /// Chooses a cluster for the client and writes its A or AAAA records at `cursor`. Like [`answer_steered`],
-/// but also works for names in dynamic zones. It is inlined so that configured services pay nothing for that
-/// support.
+/// but also works for names added by DNS UPDATE. It is inlined so that configured services pay nothing for
+/// that support.
+///
+/// `rotations` holds the round-robin counters that rotate the order of records.
 #[inline(always)]
 pub(super) fn answer_service_addresses(
     service: ServiceView<'_>,

@@ -65,9 +65,10 @@ impl<'s> FamilySteering<'s> {
         FamilySteering { route, mapping, address_source: client.source, choice }
     }
 
-    /// Returns a cluster's addresses for this client. For the chosen cluster, these are the A or AAAA answer.
-    /// For another cluster, they are what the client would get if it were chosen, or `None` if it does not
-    /// currently accept the client.
+    /// Returns the addresses of cluster `id` that an HTTPS, SVCB or SRV answer gives this client in one
+    /// address family. For the chosen cluster, these are the A or AAAA answer. For another cluster, they are
+    /// what the client would get if it were chosen, or `None` if it does not currently accept the client.
+    /// `rotation` is a round-robin counter.
     fn cluster_addresses(
         &self,
         snapshot: &'s Snapshot,
@@ -86,7 +87,8 @@ impl<'s> FamilySteering<'s> {
 
     /// Returns the TTL for an HTTPS, SVCB or SRV answer in one address family: the lowest among the client's
     /// addresses in its chosen cluster and in the other clusters `listed` in the answer. Returns `None` if
-    /// they have no addresses in this family.
+    /// they have no addresses in this family. `rotation` is the round-robin counter that selects the
+    /// addresses.
     fn lowest_ttl_secs(&self, ctx: &QueryContext<'s>, listed: &[ClusterId], rotation: u32) -> Option<u32> {
         let chosen = self.choice.map(|choice| choice.cluster);
         let others = listed.iter().copied().filter(|id| Some(*id) != chosen);
@@ -94,8 +96,8 @@ impl<'s> FamilySteering<'s> {
         sets.map(|set| set.effective_ttl_secs(self.route.ttl_secs, ctx.now.instant)).min()
     }
 
-    /// Returns whether a node may appear in responses of this family: it is in rotation, or its cluster is
-    /// served because no healthy one is left.
+    /// Returns whether the node with index `node` in cluster `id` may appear in this client's responses for
+    /// this address family: it is in rotation, or its cluster is served because no healthy one is left.
     fn is_node_served(&self, snapshot: &Snapshot, id: ClusterId, node: usize) -> bool {
         let pool = &snapshot.pools_for_client(self.route, &self.mapping)[usize::from(id.0)].pools
             [usize::from(self.route.kind)];
@@ -119,7 +121,8 @@ struct ResponseClusters {
 }
 
 impl ResponseClusters {
-    /// Appends a cluster, unless it is already listed or the list is full.
+    /// Appends cluster `id` to those that an HTTPS, SVCB or SRV response lists, best first, unless it is
+    /// already listed or the list is full.
     fn push_unique(&mut self, id: ClusterId) {
         if self.len < CLUSTERS_MAX && !self.ids[..self.len].contains(&id) {
             self.ids[self.len] = id;
@@ -128,9 +131,11 @@ impl ResponseClusters {
     }
 }
 
-/// Writes an answer that is computed per query instead of precompiled, at `cursor`. Builds HTTPS, SVCB and
-/// SRV records, and delegates the other kinds, such as service CNAMEs, ACME challenges and dynamic records,
-/// to their modules.
+/// Writes the answer identified by `id`, which is computed per query instead of precompiled, at `cursor`.
+/// Builds HTTPS, SVCB and SRV records, and delegates the other kinds, such as service CNAMEs, ACME challenges
+/// and dynamic records, to their modules.
+///
+/// `rotations` holds the round-robin counters that rotate the order of records.
 #[cold]
 pub(super) fn answer_computed(
     ctx: &QueryContext<'_>,
@@ -256,8 +261,12 @@ impl RecordWriter<'_> {
     }
 }
 
-/// Writes one HTTPS or SVCB record per cluster, with its node addresses as hints. Returns the numbers of
-/// answer and additional records, or `None` if they do not fit.
+/// Writes one HTTPS or SVCB record for each of the `ranked` clusters, best first, with its node addresses as
+/// hints. Returns the numbers of answer and additional records, or `None` if they do not fit.
+///
+/// The first record points to `target`, and the others to `<cluster>.<zone>`. `params` holds the encoded
+/// SvcParams that precede the hints, `families` the client's IPv4 and IPv6 cluster choices, and `rotation` a
+/// round-robin counter.
 #[expect(clippy::too_many_arguments, reason = "each argument is a separate input to the answer")]
 fn write_svcb_records(
     out: &mut RecordWriter<'_>,
@@ -299,8 +308,12 @@ fn write_svcb_records(
     Some((ranked.len as u16, 0))
 }
 
-/// Writes one SRV record per node, followed by the nodes' addresses if they all fit. Returns the numbers of
-/// answer and additional records, or `None` if the SRV records do not fit or no port is known.
+/// Writes one SRV record per node that the client gets from the `ranked` clusters, best first, followed by
+/// the nodes' addresses if they all fit. Returns the numbers of answer and additional records, or `None` if
+/// the SRV records do not fit or no port is known.
+///
+/// `families` holds the client's IPv4 and IPv6 cluster choices, and `rotation` is a round-robin counter.
+/// `port` defaults to the port of the cluster's health check.
 #[expect(clippy::too_many_arguments, reason = "each argument is a separate input to the answer")]
 fn write_srv_records(
     out: &mut RecordWriter<'_>,

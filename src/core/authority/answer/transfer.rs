@@ -231,8 +231,9 @@ impl TransferCursor {
         self.position.0 >= self.parts.len()
     }
 
-    /// Writes the next records to `body` until it reaches `target_len` bytes, without exceeding `capacity`.
-    /// `base_offset` is the offset of `body` in the message. Returns the record count.
+    /// Replaces the contents of the cursor's `body` buffer with the next records of the zone transfer, until
+    /// it reaches `target_len` bytes, without exceeding `capacity`. `base_offset` is the offset that `body`
+    /// will have in the message, for name compression. Returns the record count.
     fn fill_body(&mut self, base_offset: usize, capacity: usize, target_len: usize) -> u16 {
         let mut count = 0;
         self.body.clear();
@@ -252,8 +253,8 @@ impl TransferCursor {
         count
     }
 
-    /// Moves to the next record, skipping empty parts, so that `is_finished` is true right after the last
-    /// record.
+    /// Moves to the next record of the zone transfer, skipping empty parts (runs of records), so that
+    /// `is_finished` is true right after the last record.
     fn advance(&mut self) {
         self.position.1 += 1;
         while !self.is_finished() && self.current_record().is_none() {
@@ -329,7 +330,8 @@ pub struct ZoneTransfer {
 }
 
 impl ZoneTransfer {
-    /// Signs each message with TSIG.
+    /// Sets the TSIG `signer` that signs each message of this zone transfer. Call it if the request was
+    /// signed.
     pub(super) fn set_signer(&mut self, signer: TsigSigner) {
         self.signer = Some(signer);
     }

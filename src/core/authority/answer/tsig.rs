@@ -74,7 +74,8 @@ pub(super) fn respond_with_tsig(
     }
 }
 
-/// Responds with NOTAUTH, and reports the error in a TSIG record if that fits.
+/// Responds with NOTAUTH to a request whose TSIG verification failed, and reports the reason, `rejected`, in
+/// a TSIG record if that fits.
 fn respond_notauth(
     snapshot: &Snapshot,
     worker: &mut Worker,

@@ -28,22 +28,25 @@ pub(crate) struct NameIndex {
 }
 
 impl NameIndex {
-    /// Returns the dynamic names whose set of nodes is exactly `nodes`, in ascending order, and their count.
+    /// Returns the names that clusters registered by DNS UPDATE with exactly the addresses or load balancers
+    /// in `nodes`, in ascending order, and their count.
     pub(crate) fn names_with_nodes(&self, nodes: &NodeSet) -> (impl Iterator<Item = &Name> + use<'_>, usize) {
         let names = self.names.get(nodes);
         (names.into_iter().flat_map(|names| names.iter()), names.map_or(0, |names| names.size()))
     }
 
-    /// Iterates over the zone's node sets, grouped by footprint (service, clusters and address families,
-    /// ignoring addresses). Yields each footprint, its node sets, and the number of names that use them.
+    /// Iterates over groups of the names added by DNS UPDATE that have the same footprint: the same steering
+    /// settings, clusters and address families, whatever their addresses. Yields each footprint, the distinct
+    /// sets of addresses or load balancers behind its names, and the number of those names.
     pub(crate) fn footprints(
         &self,
     ) -> impl Iterator<Item = (&ClusterFootprint, impl Iterator<Item = &Arc<NodeSet>>, usize)> {
         self.by_footprint.iter().map(|(footprint, (sets, count))| (footprint, sets.iter(), *count))
     }
 
-    /// Returns the endpoints (addresses or load balancers) that `cluster` registered by UPDATE for the names
-    /// of the service with index `service`, each with the node sets that contain it.
+    /// Returns each address or load balancer that `cluster` registered by DNS UPDATE for names that use the
+    /// zone's steering settings with index `service`. Each comes with the distinct `NodeSet`s that include
+    /// it; a `NodeSet` is all the addresses or load balancers behind one name.
     pub(crate) fn service_endpoints<'i>(
         &'i self,
         service: usize,
@@ -88,9 +91,9 @@ impl NameIndex {
         ids.map(|(id, _)| size(id)).max().unwrap_or(0)
     }
 
-    /// Reindexes a dynamic name whose set of nodes changes from `before` to `after`. Returns the shared copy
-    /// of the new set, and whether any endpoint (address or load balancer) was added to or removed from the
-    /// index.
+    /// Reindexes `name` when DNS UPDATE changes the addresses or load balancers behind it from `before` to
+    /// `after`; `None` means that it has none. Returns the copy of the new set that all names with the same
+    /// nodes share, and whether any address or load balancer was added to or removed from the index.
     pub(super) fn replace_nodes(
         &mut self,
         name: &Name,
@@ -110,8 +113,8 @@ impl NameIndex {
         (after, peak_count != initial_count || peak_count != self.by_endpoint.size())
     }
 
-    /// Records that the dynamic name `name` is served by `nodes`. Returns the copy of that set that all names
-    /// with the same nodes share.
+    /// Indexes `name`, which was added by DNS UPDATE, under `nodes`, the addresses or load balancers that it
+    /// resolves to. Returns the copy of that set that all names with the same nodes share.
     fn add_name(&mut self, name: &Name, nodes: NodeSet) -> Arc<NodeSet> {
         let existing =
             self.names.get_key_value(&nodes).map(|(nodes, names)| (Arc::clone(nodes), names.clone()));
@@ -130,8 +133,8 @@ impl NameIndex {
         nodes
     }
 
-    /// Removes the dynamic name `name` from those that use the node set `nodes`, and drops the set from the
-    /// index if no name is left.
+    /// Removes `name`, which was added by DNS UPDATE, from the names indexed under `nodes`, the addresses or
+    /// load balancers that it resolved to. Drops that set from the index if no name is left.
     fn remove_name(&mut self, name: &Name, nodes: &Arc<NodeSet>) {
         let footprint = nodes.footprint();
         let (Some(names), Some((sets, count))) =

@@ -84,8 +84,9 @@ impl DynamicZones {
         }
     }
 
-    /// Stores an accepted RRset write in its zone, ignoring ACME challenges. `journal_head` is a journal
-    /// position that includes the write. Returns whether any cluster's addresses changed.
+    /// Stores an RRset from an accepted DNS UPDATE in its zone, ignoring ACME challenges. `journal_head` is a
+    /// position in the journal of updates that includes this write. Returns whether the addresses registered
+    /// for any cluster changed.
     pub fn apply_write(&mut self, write: &Arc<RrsetWrite>, journal_head: u64) -> bool {
         let origin = &write.key.zone;
         if let RrsetWriter::AcmeChallenge(_) = write.key.writer {

@@ -151,7 +151,8 @@ impl NameEntry {
         self.steered.iter().any(|write| write.key.rtype == rtype)
     }
 
-    /// Returns the RRsets that `writer` (a cluster or the zone's `keys`) stored at this name by UPDATE.
+    /// Returns the RRsets stored at this name by the DNS UPDATE client `writer`: a cluster, or the TSIG keys
+    /// in the zone's `keys` setting.
     pub(crate) fn writes_by<'h>(&'h self, writer: &RrsetWriter) -> impl Iterator<Item = &'h Arc<RrsetWrite>> {
         self.writes.iter().filter(move |write| write.key.writer == *writer)
     }

@@ -37,8 +37,9 @@ impl NodeEndpoint {
         Some(NodeEndpoint { ip: *ip, target: target.clone(), host: host.clone() })
     }
 
-    /// Returns this endpoint's position among the cluster's addresses of the same family, or `None` if it is
-    /// not a node of the cluster. The cluster's nodes must be sorted by endpoint.
+    /// Returns the position of this address or load balancer, registered by DNS UPDATE, among the addresses
+    /// of `cluster` in the same family, or `None` if it is not a node of the cluster. The cluster's nodes
+    /// must be sorted by endpoint.
     pub(crate) fn member_index(&self, cluster: &Cluster) -> Option<usize> {
         let compare = |node: &Node| {
             let address = node.addresses.first().map(|address| (address.ip, &address.target, &address.host));
@@ -51,8 +52,9 @@ impl NodeEndpoint {
         index.checked_sub(cluster.nodes.partition_point(is_earlier))
     }
 
-    /// Builds the cluster node for this dynamically registered endpoint. Its key is like `203-0-113-10`, or
-    /// `203-0-113-10_app` if it is probed for the name `app` in the zone `origin`.
+    /// Builds the cluster node (a server to health-check and serve) for this address or load balancer
+    /// registered by DNS UPDATE. The node's name is like `203-0-113-10`, or `203-0-113-10_app` if it is
+    /// probed for the name `app` in the zone `origin`.
     pub(super) fn to_node(&self, origin: &Name) -> Node {
         let mut key = match &self.target {
             // Cloud providers start the host name with the load balancer's name.
@@ -150,8 +152,8 @@ impl NodeSet {
         self.endpoints.iter().any(|(_, endpoint)| endpoint.family() == family)
     }
 
-    /// Returns the endpoints (addresses or load balancers) in `family` that `cluster` registered for this
-    /// name.
+    /// Returns those addresses or load balancers in this set (all that were registered for one name by DNS
+    /// UPDATE) that `cluster` registered and that are in `family`.
     pub(crate) fn pool_endpoints<'s>(
         &'s self,
         cluster: &'s Cluster,
@@ -172,8 +174,9 @@ impl NodeSet {
         members.fold(0, |mask, member| mask | 1 << member)
     }
 
-    /// Returns the service, clusters and address families of a dynamic name's nodes, without their addresses.
-    /// This is the key by which similar names are grouped.
+    /// Returns which steering settings, clusters and address families serve a name added by DNS UPDATE,
+    /// without the addresses. Names are grouped by this key because, while their nodes are healthy, they send
+    /// each client to the same cluster.
     pub(crate) fn footprint(&self) -> ClusterFootprint {
         let pools = self.endpoints.iter().map(|(key, endpoint)| (Arc::clone(key), endpoint.family()));
         let mut pools: Vec<_> = pools.collect();

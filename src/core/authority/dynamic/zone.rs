@@ -119,14 +119,15 @@ impl DynamicZone {
         self.names.size()
     }
 
-    /// Returns the names between the apex and the records that each UPDATE client (a cluster or the zone's
-    /// `keys`) has stored.
+    /// Returns the intermediate names between the zone apex and the records that each DNS UPDATE client has
+    /// stored, such as `b.<zone>` for `a.b.<zone>`. A client is a cluster, or the TSIG keys in the zone's
+    /// `keys` setting.
     pub fn parents(&self) -> &ParentNames {
         &self.parents
     }
 
-    /// Returns the number of records and RDATA bytes that each writer (a cluster or the zone's `keys`) stores
-    /// in the zone.
+    /// Returns the number of records and RDATA bytes that each DNS UPDATE client stores in the zone. A client
+    /// is a cluster, or the TSIG keys in the zone's `keys` setting.
     pub fn usage(&self) -> &BTreeMap<RrsetWriter, WriterUsage> {
         &self.usage
     }
@@ -233,8 +234,9 @@ impl DynamicZone {
         };
     }
 
-    /// Stores an accepted RRset write, or deletes the RRset if the write has no records. `journal_head` is a
-    /// journal position that includes the write. Returns whether any cluster's addresses changed.
+    /// Stores an RRset from an accepted DNS UPDATE, or deletes the RRset if `write` has no records.
+    /// `journal_head` is a position in the journal of updates that includes this write. Returns whether the
+    /// addresses registered for any cluster changed.
     pub(crate) fn apply_write(&mut self, write: &Arc<RrsetWrite>, journal_head: u64) -> bool {
         let RrsetWrite { key: subject, rdatas, .. } = &**write;
         let mut writes =
@@ -318,8 +320,9 @@ impl DynamicZone {
         self.store_entry(name, entry);
     }
 
-    /// Stops serving the old nodes that `name` kept after an update replaced them with `successors`. Does
-    /// nothing if a later update has also replaced those. Returns whether any cluster's addresses changed.
+    /// Stops serving the old addresses or load balancers that `name` kept after a DNS UPDATE replaced them
+    /// with `successors`. Does nothing if a later update has also replaced `successors`. Returns whether any
+    /// cluster's addresses changed.
     pub(crate) fn remove_replaced_nodes(&mut self, name: &Name, successors: &NodeSet) -> bool {
         let (Some(entry), Some(config)) = (self.entry(name.as_wire()), &self.config) else {
             return false;

@@ -20,7 +20,8 @@ pub(super) struct ExportSigner<'s> {
 }
 
 impl<'s> ExportSigner<'s> {
-    /// Creates the signer for a zone. Returns `None` if the zone is unsigned or its keys are unusable.
+    /// Creates the DNSSEC signer for the records that a zone transfer sends from the zone with index `zone`,
+    /// as of `unix_secs`. Returns `None` if the zone is unsigned or its keys are unusable.
     pub(super) fn new(snapshot: &'s Snapshot, zone: u32, unix_secs: u64) -> Option<ExportSigner<'s>> {
         let (signer, denial) = (snapshot.signing.signer(zone)?, snapshot.plan.zones.denial_chain(zone)?);
         Some(ExportSigner { snapshot, signer, denial, unix_secs })

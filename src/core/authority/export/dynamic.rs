@@ -95,9 +95,9 @@ fn steered_rdatas(service: ServiceView<'_>, rtype: u16) -> Result<Vec<Box<[u8]>>
     Ok(addresses.as_bytes().chunks_exact(if rtype == rtype::AAAA { 16 } else { 4 }).map(Box::from).collect())
 }
 
-/// Builds the next version of a dynamic zone whose configuration and keys are unchanged since `previous`.
-/// Rebuilds and signs only the names written since then. Returns `None` if nothing was written or the zone's
-/// keys are unusable.
+/// Builds the next version that secondaries can transfer of a DNS UPDATE zone whose configuration and keys
+/// are unchanged since `previous`. Rebuilds and signs only the names written since then, from `all_up`, a
+/// snapshot with all nodes healthy. Returns `None` if nothing was written or the zone's keys are unusable.
 pub fn build_incremental_version(
     all_up: &Snapshot,
     zone_index: u32,

@@ -142,7 +142,8 @@ pub fn build_first_version(
 
 /// Builds the next version that secondaries can transfer, for a zone whose serials the server generates, if
 /// its content changed or `force` is set. The serial is `unix_secs`, but always newer than that of
-/// `previous`. `all_up` supplies the answers for services that are down in `snapshot`.
+/// `previous`. `all_up`, a snapshot with all nodes healthy, supplies the answers for services that are down
+/// in `snapshot`.
 pub fn build_next_version(
     snapshot: &Snapshot,
     all_up: &Snapshot,

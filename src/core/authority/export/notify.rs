@@ -54,7 +54,8 @@ impl SecondaryRequest {
         SecondaryRequest::from_message(bytes, key, unix_secs)
     }
 
-    /// Wraps an encoded message, and signs it with TSIG if there is a `key`.
+    /// Creates a request to a secondary nameserver from the encoded DNS message `bytes`, and signs it with
+    /// TSIG if there is a `key`.
     fn from_message(mut bytes: Vec<u8>, key: Option<Arc<TsigKey>>, unix_secs: u64) -> SecondaryRequest {
         let id = [bytes[0], bytes[1]];
         let mut signer = key.map(|key| TsigSigner::for_query(key, id));

@@ -192,8 +192,9 @@ impl SecondaryMonitor {
         state.rejects_notify = !is_accepted;
     }
 
-    /// Reevaluates all secondaries and returns those that lag. `has_other_primaries` means that other
-    /// primaries may serve the same zones with their own serials.
+    /// Reevaluates all secondaries and returns those that have been out of sync with a zone for longer than a
+    /// grace period. `has_other_primaries` means that other primaries may serve the same zones with their own
+    /// serials.
     pub fn collect_lagging(&mut self, has_other_primaries: bool, now: Instant) -> Vec<LaggingSecondary> {
         let mut problems: BTreeMap<SocketAddr, Vec<(&Name, SecondaryProblem, Instant)>> = BTreeMap::new();
         for ((name, address), state) in &mut self.secondaries {
@@ -273,7 +274,8 @@ impl SerialHistory {
 }
 
 impl SecondaryState {
-    /// Starts tracking a secondary at `now`, with no known serial or problem.
+    /// Creates the state that tracks whether one secondary nameserver keeps up with a zone's serial, starting
+    /// at `now` with no known serial or problem.
     fn new(now: Instant) -> SecondaryState {
         SecondaryState {
             tracked_since: now,

@@ -22,8 +22,8 @@ pub(crate) struct AddressSpaceShares {
 }
 
 impl AddressSpaceShares {
-    /// Computes which clusters the geolocated addresses prefer, and which they get with the node health in
-    /// `snapshot`.
+    /// Computes, for each cluster, the share of all geolocated IP addresses whose first choice it is, and the
+    /// share that it actually serves with the node health in `snapshot`.
     pub(crate) fn new(snapshot: &Snapshot) -> AddressSpaceShares {
         let plan = &*snapshot.plan;
         let groups = [ClientGroup::collect_static(plan), ClientGroup::collect_dynamic(&[snapshot])].concat();

@@ -29,7 +29,8 @@ pub(super) enum ClientAssignment<C = ClusterId> {
 }
 
 impl<C> ClientAssignment<C> {
-    /// Converts the cluster identifier with `convert`.
+    /// Returns the same outcome for these clients (healthy, fail open or no address), with the cluster's
+    /// identifier, if any, converted by `convert`.
     pub(super) fn map_cluster<D>(self, convert: impl FnOnce(C) -> D) -> ClientAssignment<D> {
         match self {
             ClientAssignment::Healthy(cluster) => ClientAssignment::Healthy(convert(cluster)),
@@ -92,8 +93,9 @@ impl<'s> SlotAssigner<'s> {
         SlotAssigner::from_service(snapshot.service_view(route))
     }
 
-    /// Creates an assigner that simulates which cluster each client of `service` gets. Notes whether every
-    /// cluster accepts either all clients or none, in which case one choice can be reused for many clients.
+    /// Creates an assigner that simulates which cluster each client of `service` gets. Also checks whether
+    /// each cluster accepts either all clients or none, as opposed to a fraction of them, in which case one
+    /// choice can be reused for many clients.
     pub(super) fn from_service(service: ServiceView<'s>) -> SlotAssigner<'s> {
         let ServiceView { snapshot, route, .. } = service;
         let candidates = &snapshot.plan.maps[usize::from(route.map)].candidates;
@@ -196,8 +198,9 @@ impl RouteAssignments {
         total
     }
 
-    /// Calls `visit` for each slot (one of 64 shares of the clients) in which `cluster` has clients. Passes
-    /// the slot, its answer's addresses as concatenated bytes, and its share of all clients.
+    /// Calls `visit` for each hash slot (one of 64 equal shares of the clients) in which `cluster` has
+    /// clients. Passes the slot, the addresses in its DNS answer as concatenated bytes, and its share of all
+    /// clients. `has_clients` says whether IPv4 and IPv6 have known clients; a family without any is ignored.
     pub(super) fn for_each_answer(
         &self,
         snapshot: &Snapshot,

@@ -106,9 +106,13 @@ impl<'s> ImpactBaseline<'s> {
         }
     }
 
-    /// Assigns all clients of a snapshot to clusters like [`ImpactBaseline::new`], but reuses a map's client
-    /// distribution ([`ClientWeights`]) if `find_weights` returns one from another baseline. The callback's
-    /// second argument is whether the map is for queries with ECS.
+    /// Creates the starting point for failure simulations by computing which cluster serves each client in
+    /// `before`, like [`ImpactBaseline::new`]. `demand` says how to estimate traffic, and `peak_utilization`
+    /// is the load to assume for the busiest cluster, as a fraction of its capacity.
+    ///
+    /// To save time, reuses the distribution of clients over a client-to-cluster map ([`ClientWeights`]) if
+    /// `find_weights` returns one from another baseline. The callback's second argument is whether the map is
+    /// for queries with ECS.
     fn with_cached_weights(
         before: &'s Snapshot,
         locations: &LocationTable,
@@ -394,8 +398,9 @@ impl<'s> ImpactBaseline<'s> {
         score
     }
 
-    /// Returns the number of cluster preference lists, summed over all service groups. The time to simulate
-    /// rebalancing grows with this number.
+    /// Returns the number of distinct cluster preference orders that clients have, summed over all groups of
+    /// identically steered services. The time to simulate load rebalancing after a failure grows with this
+    /// number.
     pub fn list_count(&self) -> usize {
         self.groups.iter().map(|group| group.weights.lists.len()).sum()
     }
@@ -457,9 +462,12 @@ impl<'s> ImpactBaseline<'s> {
         group.cluster_shares.iter().zip(&self.query_rates).map(|(share, rate)| share * rate).sum()
     }
 
-    /// Computes which of a service group's clients move to which cluster in `after`, the snapshot after a
-    /// failure. Only the clients of the `changed` clusters can move, unless one of those clusters now
-    /// accepts more clients because it has put nodes in hold-down back in rotation.
+    /// Computes which clients of `group`, a set of services that choose clusters identically, move to which
+    /// cluster in `after`, the snapshot after a simulated failure. `changed` lists the clusters whose health
+    /// differs in `after`.
+    ///
+    /// Normally only the clients of those clusters are reevaluated. All clients are reevaluated if one of
+    /// those clusters now accepts more clients, because it has put nodes in hold-down back in rotation.
     fn compute_flows(
         &self,
         group: &BaselineGroup<'_>,
@@ -572,8 +580,9 @@ impl<'s> ImpactBaseline<'s> {
         }
     }
 
-    /// Returns the `changed` clusters that still serve clients of a service group after the failure, each
-    /// with its nodes' client shares before and after.
+    /// Returns those of the `changed` clusters that still serve clients in `after`, the snapshot after a
+    /// simulated failure, each with its nodes' client shares before and after. Counts the clients of `group`,
+    /// a set of services that choose clusters identically.
     fn find_degraded_clusters(
         &self,
         group: &BaselineGroup<'_>,
@@ -623,8 +632,9 @@ impl<'s> ImpactBaseline<'s> {
             .collect()
     }
 
-    /// Returns the share of cluster `id`'s answers to a service group's clients that, before the failure,
-    /// contained one of the `removed` addresses (concatenated bytes).
+    /// Returns the share of DNS answers from cluster `id` that contained one of the `removed` addresses
+    /// (concatenated bytes) before a simulated failure. Counts the answers for `group`, a set of services
+    /// that choose clusters identically.
     fn failed_answer_share(&self, group: &BaselineGroup<'_>, id: ClusterId, removed: &[u8]) -> f64 {
         let (mut lost, mut total) = (0.0, 0.0);
         let address_len = if group.route.family == IpFamily::V4 { 4 } else { 16 };

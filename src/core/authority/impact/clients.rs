@@ -184,8 +184,8 @@ pub fn find_routes_losing_answers<'s>(before: &'s Snapshot, after: &Snapshot) ->
     routes
 }
 
-/// Describes the dynamic names for which some clients get an answer in `before` but not in `after`. Returns
-/// one string per record type, with the first name and the number of others.
+/// Describes the names added by DNS UPDATE for which some clients get an answer in the serving state `before`
+/// but not in `after`. Returns one string per record type, with the first name and the number of others.
 pub fn describe_names_losing_answers(before: &Snapshot, after: &Snapshot) -> Vec<String> {
     let mut groups = collect_name_groups(&[before, after]);
     groups.retain(|group| {

@@ -109,8 +109,9 @@ impl ClientGroup {
     }
 
     /// Groups the names registered by DNS UPDATE that send their clients to the same clusters in all
-    /// `snapshots`, so that a simulation evaluates each group once. The grouping depends on health: see
-    /// [`collect_name_groups`].
+    /// `snapshots`, so that a simulation evaluates each group once. The grouping depends on node health (see
+    /// [`collect_name_groups`]). The number of groups is capped; those with unhealthy nodes come first, then
+    /// the largest.
     pub fn collect_dynamic(snapshots: &[&Snapshot]) -> Vec<ClientGroup> {
         let mut groups = collect_name_groups(snapshots);
         let total: usize = groups.iter().map(|group| group.count).sum();
@@ -146,8 +147,8 @@ impl ClientGroup {
         shares
     }
 
-    /// Returns the clusters whose down nodes are served to some of these clients because no cluster available
-    /// to them is up (fail open).
+    /// Returns the clusters whose down nodes are served to some clients of this group of identically steered
+    /// services, because no cluster available to them is up (fail open).
     pub(crate) fn fail_open_clusters(&self, snapshot: &Snapshot) -> BTreeSet<ClusterId> {
         let lists = snapshot.plan.maps[usize::from(self.route.map)].policy_map.lists.iter().zip(0..);
         let clusters = lists.filter_map(|list| match assign_slot(self.view(snapshot), list, 0).0 {
@@ -297,8 +298,9 @@ struct ListClients<'s> {
 }
 
 impl<'s> ListClients<'s> {
-    /// Describes the clients of `service` whose cluster preference order is `list`, and selects the view of
-    /// cluster health that applies to their region.
+    /// Groups the clients of `service` whose cluster preference order is `list`, to determine why they do not
+    /// get their first choice. Selects the view of cluster health that applies to their region. `clusters`
+    /// says, for each cluster, which nodes are up, overridden or in a failover drill.
     fn new(
         service: ServiceView<'s>,
         (list, list_index): (&'s RankedList, u32),

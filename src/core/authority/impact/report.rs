@@ -151,13 +151,15 @@ pub struct ClusterLoadImpact {
 }
 
 impl ClusterLoadImpact {
-    /// Returns whether the failure overloads the cluster.
+    /// Returns whether the simulated failure raises this cluster's utilization and leaves it above 100% of
+    /// its capacity.
     pub fn is_overloaded(&self) -> bool {
         causes_overload(self.full_before, self.full_after)
     }
 }
 
-/// Returns whether a failure overloads a cluster: its utilization rises and ends up above 1.
+/// Returns whether a failure overloads a cluster: its utilization (load divided by capacity) rises from
+/// `before` to `after` and ends up above 1. `None` means that the utilization is unknown.
 pub(super) fn causes_overload(before: Option<f64>, after: Option<f64>) -> bool {
     after.is_some_and(|utilization| utilization > FULL_UTILIZATION) && after > before
 }
@@ -181,8 +183,9 @@ pub struct ImpactScore {
 }
 
 impl ImpactScore {
-    /// Compares two failures by severity, in this order: unanswered clients, overload, added latency, moved
-    /// clients, answers that lost a node. Query-weighted figures take precedence if they exist.
+    /// Compares two simulated failures by severity, and returns `Greater` if `self` is worse. The criteria
+    /// are, in this order: unanswered clients, overload, added latency, moved clients, answers that lost a
+    /// node. Query-weighted figures take precedence if they exist.
     pub fn cmp_severity(&self, other: &ImpactScore) -> Ordering {
         let sort_key = |score: &ImpactScore| {
             let QueryImpact { unanswered, added_ms, moved } = score.queries;
@@ -230,7 +233,8 @@ impl ImpactReport {
         self.services.is_empty()
     }
 
-    /// Iterates over the clusters that the failure overloads.
+    /// Iterates over the clusters whose utilization the simulated failure raises to above 100% of their
+    /// capacity.
     pub fn overloaded_clusters(&self) -> impl Iterator<Item = &ClusterLoadImpact> {
         self.clusters.iter().filter(|cluster| cluster.is_overloaded())
     }
@@ -249,7 +253,8 @@ impl ImpactReport {
         }
     }
 
-    /// Compares two failures by severity. See [`ImpactScore::cmp_severity`].
+    /// Compares two simulated failures by severity: unanswered clients first, then overload, added latency,
+    /// moved clients and answers that lost a node. Returns `Greater` if `self` is worse than `other`.
     pub fn cmp_severity(&self, other: &ImpactReport) -> Ordering {
         self.score().cmp_severity(&other.score())
     }

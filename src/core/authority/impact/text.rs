@@ -18,7 +18,8 @@ pub(super) const VISIBLE_SHARE_MIN: f64 = 0.0005;
 pub(super) const NO_CLUSTER: &str = "(none)";
 
 impl ImpactReport {
-    /// Returns a one-line summary of what fails and its effect.
+    /// Returns one line that says what is down in the simulated failure, how many clients move to another
+    /// cluster or get no answer, and which cluster is most overloaded, if any.
     pub fn summary(&self) -> String {
         let nodes = if self.nodes == 1 { "node" } else { "nodes" };
         let mut text = format!("{} down ({} {nodes})", self.killed.join(", "), self.nodes);
@@ -59,7 +60,8 @@ impl ImpactReport {
         text
     }
 
-    /// Formats the report for a terminal.
+    /// Formats this report on the effects of a simulated failure as plain text for a terminal: the summary,
+    /// the effects on each service, and a table of cluster loads.
     pub fn format_text(&self) -> String {
         let mut out = format!("{}\n", self.summary());
         for group in group_by_effects(&self.services) {
@@ -94,7 +96,7 @@ impl ImpactReport {
         out
     }
 
-    /// Formats the report as Markdown for a ticket.
+    /// Formats this report on the effects of a simulated failure as Markdown for a ticket.
     pub fn format_markdown(&self) -> String {
         let mut out = format!("### {}\n", escape_sentence(&self.summary()));
         if self.services.iter().any(|affected| !affected.moves.is_empty()) {
@@ -158,7 +160,8 @@ impl ImpactReport {
         out
     }
 
-    /// Iterates over the clusters whose load changes.
+    /// Iterates over the clusters whose load the simulated failure changes enough to show in a report, or
+    /// that it overloads.
     fn clusters_with_load_change(&self) -> impl Iterator<Item = &ClusterLoadImpact> {
         let has_changed = |cluster: &&ClusterLoadImpact| {
             let immediate = (cluster.full_before.unwrap_or(0.0) - cluster.full_at_once.unwrap_or(0.0)).abs();

@@ -61,8 +61,8 @@ impl AdminAccess {
         self.tokens.iter().fold(None, keep_match)
     }
 
-    /// Returns whether a `push` token exists, which suggests that nodes push load reports. `operate` tokens
-    /// do not count.
+    /// Returns whether an admin API token with the `push` role exists, which suggests that nodes push load
+    /// reports. Tokens with the `operate` role do not count.
     pub(crate) fn has_push_token(&self) -> bool {
         self.tokens.iter().any(|admin_token| admin_token.role == AdminRole::Push)
     }

@@ -9,9 +9,8 @@ use crate::topology::cluster::ClusterId;
 
 impl ServiceRoute {
     /// Returns how long DNS caches can still return one of this service's nodes after it has left rotation.
-    /// This is the TTL, or twice the TTL if the service steers by CNAME because it may select a CDN: its
-    /// cached CNAME leads to a name that cannot point to a CDN, and so may return the node until that CNAME
-    /// has expired.
+    /// This is normally the TTL. It is twice the TTL if the service steers by CNAME (because it may select a
+    /// CDN), since the CNAME and the addresses at its target can be cached one after the other.
     pub(crate) fn cache_time(&self) -> Duration {
         let ttl = Duration::from_secs(self.ttl_secs.into());
         if self.role == RouteRole::Alias { 2 * ttl } else { ttl }

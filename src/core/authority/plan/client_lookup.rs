@@ -55,15 +55,17 @@ impl Plan {
         self.settings.ecs_distrust.iter().any(|network| network.contains(resolver))
     }
 
-    /// Looks up a client in a route's map. Returns its cluster preference list, its slot (one of 64 equal
-    /// shares of the clients), and the ECS scope of the answer.
+    /// Looks up a client's address in the client-to-cluster map of `route` (a service in one address family).
+    /// Returns its clusters in order of preference, its hash slot (one of 64 equal groups of clients), and
+    /// the ECS scope of the answer.
     #[inline]
     pub fn map_client(&self, route: &ServiceRoute, client: &SteeringClient) -> ClientMapping<'_> {
         self.map_client_with_peer(route, client, &client.peer)
     }
 
-    /// Looks up a client's cluster preference list and ECS scope like [`Plan::map_client`], but borrows the
-    /// query's source address `peer`, which saves a copy on the fast path.
+    /// Looks up a client's clusters in order of preference, and the answer's ECS scope, for `route` (a
+    /// service in one address family). Equivalent to [`Plan::map_client`], but borrows the query's source
+    /// address `peer`, which saves a copy on the fast path.
     #[inline]
     pub(crate) fn map_client_with_peer(
         &self,

@@ -88,8 +88,9 @@ pub struct WritingCluster {
 }
 
 impl DynamicZoneConfig {
-    /// Returns whose records UPDATEs signed with the TSIG `key` can change and see: those of a cluster, or
-    /// those shared by the zone's `keys`. Returns `None` if the key cannot write to this zone.
+    /// Returns the owner of the records that DNS UPDATEs signed with the TSIG `key` can see and change. Each
+    /// cluster owns the records written with its own keys, and the zone's general `keys` share one set of
+    /// records. Returns `None` if the key cannot write to this zone.
     pub fn writer_for_key(&self, key: &Name) -> Option<RrsetWriter> {
         let cluster = self.clusters.iter().find(|cluster| cluster.keys.contains(key));
         let cluster = cluster.map(|cluster| RrsetWriter::Cluster(Arc::clone(&cluster.key)));

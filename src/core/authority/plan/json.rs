@@ -64,7 +64,8 @@ impl Plan {
         })
     }
 
-    /// Describes a policy and its rules. The RTT table appears only as a row count.
+    /// Serializes a steering policy (the rules that map clients to clusters) as JSON. Its table of measured
+    /// RTTs appears only as a row count.
     fn policy_to_json(&self, policy: &Policy) -> Value {
         json!({
             "policy": &*policy.key,
@@ -114,7 +115,8 @@ impl Plan {
         })
     }
 
-    /// Describes a cluster's settings and nodes.
+    /// Serializes a cluster's settings, such as its location, capacity and health check, and its nodes as
+    /// JSON.
     fn cluster_to_json(&self, cluster: &Cluster) -> Value {
         let mut description = json!({
             "cluster": &*cluster.key,
@@ -166,8 +168,9 @@ fn zone_to_json(zone: &ServedZone) -> Value {
     json
 }
 
-/// Serializes a rule's client match. Includes only the keys that are set, so a rule for all clients is empty.
-/// Counts networks instead of listing them, because there may be thousands.
+/// Serializes as JSON which clients a steering policy rule applies to: by continent, country, subdivision,
+/// ASN or network. Includes only the keys that are set, so a rule for all clients is empty. Counts networks
+/// instead of listing them, because there may be thousands.
 fn client_match_to_json(from: &ClientMatch) -> Value {
     let mut keys = Object::new();
     let mut insert_list = |key: &str, values: Vec<Value>| {
@@ -213,7 +216,8 @@ fn node_to_json(node: &Node, has_addresses: bool) -> Value {
     })
 }
 
-/// Describes a configured override: the state that it forces, and the reason.
+/// Serializes as JSON an override in the configuration, which forces the state of a node or cluster
+/// regardless of health probes: that state and the reason.
 fn override_to_json(pinned: &StaticOverride) -> Value {
     json!({ "verdict": pinned.kind.keyword(), "why": pinned.reason })
 }

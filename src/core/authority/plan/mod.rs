@@ -358,8 +358,9 @@ impl Plan {
         if belongs_to_parent { parent_zone().or_else(|| closest(name.clone())) } else { closest(name) }
     }
 
-    /// Returns the settings that select a route's nodes within each cluster: health check, address family,
-    /// addresses per answer and failback mode.
+    /// Returns the settings that select the nodes within each cluster for `route` (a service in one address
+    /// family): health check, address family, addresses per answer, and whether clients return automatically
+    /// after a failure.
     pub(crate) fn pool_kind(&self, route: &ServiceRoute) -> &PoolKind {
         &self.pool_kinds[usize::from(route.kind)]
     }
@@ -547,7 +548,8 @@ fn configure_external_targets(
 
 /// Groups the services that are always down together, because in one address family they have the same
 /// client-to-cluster map and node selection settings (`PoolKind`). `routes` has one entry per service and
-/// family; each that chooses a cluster gets its group's index stored in it.
+/// family; each that chooses a cluster gets its group's index stored in it. If `is_balanced` (load balancing
+/// is enabled), each group also records the share of clients that has each cluster preference order.
 fn build_service_groups(
     services: &[Service],
     routes: &mut [ServiceRoute],

@@ -116,9 +116,9 @@ impl Plan {
         }
     }
 
-    /// Returns an error message that explains why `name` has no steered answer in `family`: it does not
-    /// exist, is delegated, lacks the record type, or has static records. `template` is its precompiled
-    /// response.
+    /// Returns an error message that explains why `name` has no steered (chosen per client) answer in
+    /// `family`: it does not exist, is delegated, lacks the record type, or has static records. `template` is
+    /// its precompiled response.
     fn describe_unsteered(&self, name: &Name, family: IpFamily, template: TemplateId) -> String {
         let (header, rtype) = (self.zones.template(template).header(), family.rtype());
         if header.rcode() == rcode::NXDOMAIN {

@@ -111,9 +111,9 @@ impl Publisher {
         plan.groups.iter().map(|group| if by_service.is_empty() { None } else { min_value(group) }).collect()
     }
 
-    /// Returns, for each address family, whether this server has lost its own connectivity, so that its
-    /// health checks are not meaningful. Suspected isolation counts only without fleet peers, because their
-    /// votes otherwise settle it.
+    /// Returns, for IPv4 and IPv6 in that order, whether this server has lost its own connectivity, so that
+    /// its health checks are not meaningful. A loss that is only suspected counts only if there are no peer
+    /// nameservers, because their health votes otherwise settle it.
     pub(super) fn isolated_families(&self) -> [bool; 2] {
         let has_no_peers = self.fleet.quorum.peers.is_empty();
         self.isolation.map(|isolation| {

@@ -65,8 +65,9 @@ impl Publisher {
         }
     }
 
-    /// Removes the old addresses that dynamic names kept after an update, once the new addresses have been
-    /// probed or the wait has timed out. The clusters' health state must be up to date.
+    /// Removes the old addresses that names kept serving after a DNS UPDATE replaced them, once the new
+    /// addresses have health probe results or the wait has timed out. The clusters' health state must be up
+    /// to date.
     pub(super) fn finish_replacements(&mut self, now: Instant) {
         let (done, waiting): (PendingReplacements, PendingReplacements) =
             std::mem::take(&mut self.replacements).into_iter().partition(|((zone, nodes), replacement)| {
@@ -159,8 +160,9 @@ impl Publisher {
         self.dynamic.zone(zone)?.entry(name.as_wire())?.nodes.clone()
     }
 
-    /// Returns each cluster and address family in which a dynamic name's `nodes` have endpoints, with the
-    /// health of that cluster's addresses.
+    /// Returns each cluster and address family in which `nodes` has a server, with the health of that
+    /// cluster's addresses. `nodes` holds the addresses or load balancers that were registered by DNS UPDATE
+    /// for one name in `zone`.
     fn find_node_set_pools(&self, zone: &Name, nodes: &NodeSet) -> Vec<(&Cluster, IpFamily, &PoolHealth)> {
         let dynamic: Option<&DynamicZoneConfig> =
             self.plan.apexes.get(zone).and_then(|zone| self.plan.dynamic_config(*zone));

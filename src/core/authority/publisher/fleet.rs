@@ -129,8 +129,8 @@ impl Publisher {
         }
     }
 
-    /// Counts the fleet's health votes on each probed address of a cluster, and stores the results. Returns
-    /// when to count again.
+    /// Counts all nameservers' health votes on each probed address of a cluster, and stores the results.
+    /// Returns when to count again, or `None` if no timer is pending.
     pub(super) fn count_votes(&mut self, cluster: ClusterId, now: Instant) -> Option<Instant> {
         let index = usize::from(cluster.0);
         let (targets, quorum) = (self.target_ranges[index].clone(), Arc::clone(&self.fleet.quorum));

@@ -156,8 +156,8 @@ impl Publisher {
 }
 
 impl LiveOverride {
-    /// Converts this operator override to one that takes effect at `now`. Returns `None` if its node selector
-    /// or kind is invalid.
+    /// Converts this operator override (a forced node state), as exported by a running server, to one that
+    /// takes effect at `now` in a simulation. Returns `None` if its node selector or kind is invalid.
     fn to_runtime(&self, now: Instant) -> Option<RuntimeOverride> {
         Some(RuntimeOverride {
             target: NodeSelector::parse(&self.target).ok()?,
@@ -173,8 +173,9 @@ impl LiveOverride {
 }
 
 impl LiveFailback {
-    /// Converts a cluster's manual failback state to the form that a publisher restores. Returns `None` if
-    /// its address family is invalid.
+    /// Converts a running server's record of when a cluster failed, and when an operator let its clients
+    /// return (manual failback), to the state file's form, so that a simulation can restore it. Returns
+    /// `None` if its address family is invalid.
     fn to_stored(&self) -> Option<StoredFailback> {
         let (cluster, check) = (Arc::clone(&self.cluster), Arc::clone(&self.check));
         Some(StoredFailback {

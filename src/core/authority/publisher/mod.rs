@@ -481,8 +481,8 @@ impl Publisher {
         }
     }
 
-    /// Ends the warm-up phase after startup once every inventory has a list of nodes and all first health
-    /// probe results have arrived, or the deadline has passed.
+    /// Ends the warm-up phase after startup once every cluster with an external inventory has a list of nodes
+    /// and all first health probe results have arrived, or the deadline has passed.
     fn check_warmup(&mut self, now: Instant) {
         let Some(deadline) = self.warmup_deadline else { return };
         // Targets that cannot be probed from here never get a result, so they are not awaited.

@@ -15,8 +15,9 @@ use crate::dns::zone::version::{ZoneVersion, is_newer_serial};
 use crate::health::state_table::HealthTable;
 
 impl Publisher {
-    /// Activates a reloaded configuration with the next snapshot. If it replaces a cluster that is up with
-    /// one that has never been probed, activation waits for the first probe results.
+    /// Activates the reloaded configuration `plan` when the next snapshot (the state that queries are
+    /// answered from) is published. If it replaces a cluster that is up with one that has never been probed,
+    /// activation instead waits for the first probe results.
     pub(super) fn load_plan(&mut self, plan: Arc<Plan>, now: Instant) {
         let mut dynamic = DynamicZones::clone(&self.dynamic);
         dynamic.apply_plan(&plan);

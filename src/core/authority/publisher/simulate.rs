@@ -19,8 +19,8 @@ use crate::steering::choose::PoolStatus;
 use crate::topology::cluster::ClusterId;
 
 impl Publisher {
-    /// Creates a publisher for simulations, in which every probed address of `plan` is up except those that
-    /// match `is_down`.
+    /// Creates a publisher (the owner of the mutable serving state) for simulating failures. Every probed
+    /// address of the compiled configuration `plan` is up, except those that match `is_down`.
     pub fn new_simulated(plan: Arc<Plan>, is_down: impl Fn(&ProbeTarget) -> bool, now: Instant) -> Publisher {
         let mut publisher = Publisher::with_dynamic_zones(plan, Arc::default(), &[], now);
         // A simulation gets neither probe results nor lists from inventories, so it must not wait for them.
@@ -69,8 +69,9 @@ impl Publisher {
         (groups.collect(), self.plan.inventory.ids().filter(short).collect())
     }
 
-    /// Returns the snapshot that would result if the probed addresses that match `is_down` also failed. Does
-    /// not modify the publisher.
+    /// Returns the snapshot (the state that queries are answered from) that would result if the probed
+    /// addresses that match `is_down` failed, in addition to those that are already down. Does not modify the
+    /// current state.
     pub fn simulate_failure(&self, is_down: impl Fn(&ProbeTarget) -> bool, now: Instant) -> Snapshot {
         let all: Vec<ClusterId> = self.plan.inventory.ids().collect();
         self.simulate_failure_in_clusters(&mut self.health.clone(), &all, is_down, now)

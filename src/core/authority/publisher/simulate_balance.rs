@@ -25,9 +25,10 @@ const STABLE_STEPS: usize = 3;
 /// A cluster's demand counts as unchanged if it changes by less than this fraction of its capacity.
 const DEMAND_TOLERANCE: f64 = 1e-3;
 
-/// Predicts a server's snapshot a few minutes after the probed addresses that match `is_down` failed, with
-/// all others up. If clusters report load, the busiest one is assumed to have been at `peak_utilization` of
-/// its capacity.
+/// Predicts a server's snapshot (the state that queries are answered from) a few minutes after the probed
+/// addresses that match `is_down` failed, with all others up. The geolocation data in `locations` is used to
+/// estimate client demand. If clusters report load, the busiest one is assumed to have been at
+/// `peak_utilization` of its capacity.
 pub fn predict_snapshot(
     plan: &Arc<Plan>,
     is_down: impl Fn(&ProbeTarget) -> bool,
@@ -40,8 +41,9 @@ pub fn predict_snapshot(
     predict_from_state(&publisher, &before, is_down, locations, peak_utilization, now)
 }
 
-/// Predicts a server's snapshot a few minutes after the probed addresses that match `is_down` failed,
-/// starting from the health and overrides in `publisher`, whose latest snapshot is `before`. If clusters
+/// Predicts a server's snapshot (the state that queries are answered from) a few minutes after the probed
+/// addresses that match `is_down` failed, starting from the health and overrides in `publisher`, whose latest
+/// snapshot is `before`. The geolocation data in `locations` is used to estimate client demand. If clusters
 /// report load, the busiest one is assumed to have been at `peak_utilization` of its capacity.
 pub fn predict_from_state(
     publisher: &Publisher,
@@ -85,8 +87,8 @@ fn load_reporting_clusters(plan: &Plan) -> Vec<bool> {
     plan.inventory.ids().map(reports).collect()
 }
 
-/// Returns whether a check is configured to read a node's load. Nodes may also send load unprompted in a
-/// header, which the configuration cannot show.
+/// Returns whether health checks of this kind are configured to read a node's load. Nodes may also send their
+/// load unprompted in an HTTP header, which the configuration cannot show.
 fn pulls_load(kind: &CheckKind) -> bool {
     match kind {
         CheckKind::Http(HttpCheck { load, .. }) | CheckKind::Https(HttpCheck { load, .. }, _) => {
@@ -97,9 +99,9 @@ fn pulls_load(kind: &CheckKind) -> bool {
     }
 }
 
-/// Simulates how the load balancer redistributes clients once a failure turns the state `before` into
-/// `after`. Returns the snapshot in which it has converged again, or `None` if load balancing is disabled.
-/// See [`SimulatedBalancer`].
+/// Simulates how the load balancer redistributes clients once a failure turns the serving state `before` into
+/// `after`. `baseline` models how much load the clients put on each cluster. Returns the snapshot in which
+/// the balancer has converged again, or `None` if load balancing is disabled. See [`SimulatedBalancer`].
 pub fn simulate_rebalance(
     baseline: &ImpactBaseline<'_>,
     before: &Snapshot,
@@ -122,8 +124,10 @@ pub struct SimulatedBalancer {
 }
 
 impl SimulatedBalancer {
-    /// Simulates the load balancer on `before`, the serving state before a failure, until it stops moving
-    /// clients between clusters. Returns `None` if load balancing is disabled.
+    /// Creates a simulated load balancer, for predicting where clients end up after a failure. Runs it on
+    /// `before`, the serving state before the failure, until it stops moving clients between clusters;
+    /// `baseline` models how much load the clients put on each cluster. Returns `None` if load balancing is
+    /// disabled.
     pub fn new(baseline: &ImpactBaseline<'_>, before: &Snapshot, now: Instant) -> Option<SimulatedBalancer> {
         let settings = before.plan.balance?;
         let mut balancer = SimulatedBalancer {
@@ -136,14 +140,16 @@ impl SimulatedBalancer {
         Some(balancer)
     }
 
-    /// Simulates the load balancer on `after`, the state of the same configuration after a failure, and
-    /// returns that snapshot with clients redistributed by load. Does not modify `self`.
+    /// Simulates the load balancer on `after`, the serving state of the same configuration after a failure,
+    /// and returns that state with clients redistributed by load. `baseline` models how much load the clients
+    /// put on each cluster. Does not modify `self`.
     pub fn rebalance_snapshot(&self, baseline: &ImpactBaseline<'_>, after: &Snapshot) -> Snapshot {
         self.clone().run_to_convergence(baseline, after)
     }
 
     /// Steps the load balancer with simulated load reports until no more clients move, up to a step limit.
-    /// Returns `snapshot` with the resulting cluster preference adjustments.
+    /// `baseline` models how much load the clients put on each cluster. Returns `snapshot` (the serving
+    /// state) with the resulting cluster preference adjustments.
     fn run_to_convergence(&mut self, baseline: &ImpactBaseline<'_>, snapshot: &Snapshot) -> Snapshot {
         let mut snapshot = snapshot.clone();
         let clusters = &snapshot.plan.inventory.clusters;

@@ -21,8 +21,9 @@ pub(super) struct SpareCapacity<'p> {
 
 impl SpareCapacity<'_> {
     /// Returns whether other clusters can take over the clients of cluster `id`. `kind` is the index of the
-    /// pool kind (check and address family) to consider. At least one must be healthy and in rotation and, if
-    /// nodes report load, the healthy clusters together must have capacity for all clients.
+    /// combination of health check and address family to consider. At least one other cluster must be healthy
+    /// and in rotation and, if nodes report load, the healthy clusters together must have capacity for all
+    /// clients.
     pub(super) fn can_take_over(&self, id: ClusterId, kind: usize) -> bool {
         let is_healthy = |pool: &PoolSnapshot| {
             pool.pool.status == PoolStatus::Up && pool.pool.open_slots != 0 && !pool.is_mostly_failing

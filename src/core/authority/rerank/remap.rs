@@ -199,9 +199,13 @@ pub(crate) fn remap_reranking(reranking: &RankAdjustments, old: &Plan, new: &Pla
 }
 
 impl PlanRemap {
-    /// Carries the load balancer's choices for one cluster preference list over a configuration reload.
-    /// Returns, for each of the 64 hash slots of the list's clients, the position in `current_order` of the
-    /// cluster that the slot tried first before the reload, so that it stays there.
+    /// Carries the load balancer's choices for one cluster preference list over a configuration reload, so
+    /// that clients stay on their cluster. `old_list` and `new_list` are the configured list before and after
+    /// the reload, `reranked` holds the old adjustments for load and path quality, and `current_order` is the
+    /// new list as now ordered.
+    ///
+    /// Returns, for each of the 64 hash slots that the list's clients are divided into, the position in
+    /// `current_order` of the cluster that the slot tried first before the reload.
     fn remap_row(
         &self,
         reranked: &RerankedList,

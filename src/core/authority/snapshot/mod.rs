@@ -319,8 +319,9 @@ impl Snapshot {
         self.choose_cluster_in_pools(self.pools_for_client(route, mapping), route, mapping)
     }
 
-    /// Chooses the cluster that serves a client, like [`Snapshot::choose_cluster`], but with the health state
-    /// of all clusters already looked up: `pools` comes from [`Snapshot::pools_for_client`].
+    /// Chooses the cluster that serves a client of `route` (a service in one address family), from the
+    /// client's cluster preference order in `mapping`. Unlike [`Snapshot::choose_cluster`], it takes the
+    /// health state of all clusters from the caller: `pools` comes from [`Snapshot::pools_for_client`].
     ///
     /// # Errors
     /// The client gets no address.
@@ -419,8 +420,8 @@ impl Snapshot {
         self.plan.inventory.cluster(cluster).target.is_none() && pool.accepts_slot(mapping.slot)
     }
 
-    /// Returns the client's clusters in their current order of preference, best first, and the position at
-    /// which the choice starts. That position is 0 unless load balancing has moved the client.
+    /// Returns the client's clusters in their current order of preference, best first, and the index of the
+    /// first one to try. That index is 0 unless load balancing has moved the client to a later cluster.
     #[inline]
     pub(crate) fn current_ranking<'s>(
         &'s self,
@@ -437,9 +438,10 @@ impl Snapshot {
         }
     }
 
-    /// Returns the addresses that a client gets from the chosen cluster. Like
-    /// [`Snapshot::addresses_in_pools`], but first looks up the cluster health that applies to the client's
-    /// region.
+    /// Returns the addresses that a client gets from the chosen cluster, based on the node health that
+    /// applies to the client's region. They change with the round-robin counter `rotation`, unless
+    /// `address_source` says that the client is identified by its ECS subnet or the service is configured as
+    /// sticky.
     pub(crate) fn addresses_for_client(
         &self,
         route: &ServiceRoute,
@@ -456,8 +458,10 @@ impl Snapshot {
         )
     }
 
-    /// Returns the addresses that the clients in `slot` (one of 64 equal shares) get from the chosen cluster.
-    /// Like [`Snapshot::addresses_in_pools`], but uses the fleet-wide view of health instead of a region's.
+    /// Returns the addresses that clients in the hash `slot` (one of 64 equal groups of clients) get from the
+    /// chosen cluster, using the fleet-wide view of health instead of a region's. They change with the
+    /// round-robin counter `rotation`, unless `address_source` says that the client is identified by its ECS
+    /// subnet or the service is configured as sticky.
     pub fn addresses_for_slot(
         &self,
         route: &ServiceRoute,
@@ -469,9 +473,10 @@ impl Snapshot {
         self.addresses_in_pools(&self.pools, route, choice, (slot, address_source, rotation))
     }
 
-    /// Returns the addresses that a client in `slot` (one of 64 equal shares) gets from the chosen cluster,
-    /// given the cluster health from [`Snapshot::pools_for_client`]. Without a client subnet they change with
-    /// `rotation`, unless the route is sticky.
+    /// Returns the addresses that a client in the hash `slot` (one of 64 equal groups of clients) gets from
+    /// the chosen cluster, given the cluster health `pools` from [`Snapshot::pools_for_client`]. They change
+    /// with the round-robin counter `rotation`, unless `address_source` says that the client is identified by
+    /// its ECS subnet or the service is configured as sticky.
     #[inline]
     pub(crate) fn addresses_in_pools<'s>(
         &'s self,

@@ -36,14 +36,16 @@ pub struct NameGroup {
 }
 
 impl NameGroup {
-    /// Returns a view of this group of dynamic names in `snapshot`, so that it can be evaluated like one
-    /// configured service.
+    /// Returns a handle for choosing the clusters and addresses of this group of names, which were registered
+    /// by DNS UPDATE and are steered alike, using the health data in `snapshot`. The group can thus be
+    /// evaluated like one configured service.
     pub(crate) fn service_view<'s>(&'s self, snapshot: &'s Snapshot) -> ServiceView<'s> {
         ServiceView { snapshot, route: &self.route, nodes: Some(&self.nodes) }
     }
 }
 
-/// Returns the first name in `groups` and the number of other names, or `None` if there are no groups.
+/// Returns the lowest DNS name in `groups` (sets of dynamic names that are steered alike) and the number of
+/// all other names in them, or `None` if there are no groups.
 pub(crate) fn first_name_and_remainder<'g>(
     groups: impl IntoIterator<Item = &'g NameGroup>,
 ) -> Option<(&'g Name, usize)> {
@@ -108,8 +110,9 @@ struct ZoneNameGrouper<'s> {
     index: &'s NameIndex,
 }
 
-/// Returns, for each dynamic zone of the first Snapshot, a helper that groups the zone's names by the health
-/// of their clusters in all `snapshots`.
+/// Returns, for each dynamic (DNS UPDATE) zone, a helper that groups the zone's names by the health of their
+/// clusters, so that each group can be evaluated once. `snapshots` are the serving states being compared; the
+/// zones come from the first.
 fn zone_groupers<'s>(snapshots: &'s [&'s Snapshot]) -> impl Iterator<Item = ZoneNameGrouper<'s>> {
     snapshots.first().into_iter().flat_map(move |first| {
         (0..first.plan.served_zones.len() as u32).filter_map(move |zone| {
@@ -149,8 +152,9 @@ impl<'s> EquivalentNames<'s> {
 }
 
 impl<'s> ZoneNameGrouper<'s> {
-    /// Returns the node sets (the nodes behind a dynamic name) in which `predicate` accepts at least one
-    /// node's endpoint. Considers only the endpoints in `cluster`, or those in all clusters if it is `None`.
+    /// Searches the servers that were registered by DNS UPDATE for the zone's names. Returns each `NodeSet`
+    /// (all servers behind one name) that has an address or load balancer that `predicate` accepts. Considers
+    /// only those in `cluster`, or those in all clusters if it is `None`.
     fn find_node_sets(
         &self,
         cluster: Option<ClusterId>,

@@ -12,8 +12,9 @@ use crate::topology::cluster::ClusterId;
 const SPREAD_CLUSTERS_MAX: usize = 8;
 
 impl Snapshot {
-    /// Returns the clusters of an answer and their number: `choice`, then as many of the client's next
-    /// preferred clusters as the service's `spread_answers` allows, if they accept the client.
+    /// Chooses the clusters for a DNS answer that mixes the addresses of several: `choice`, then as many of
+    /// the client's next preferred clusters that accept it as the service's `spread_answers` setting allows.
+    /// Returns an array of them and the number of valid entries. `pools` is the health state of all clusters.
     #[inline(always)]
     pub(crate) fn choose_spread_clusters(
         &self,

@@ -9,7 +9,8 @@ use crate::dns::dynamic::rrset_write::{ChallengeLease, ChangeAuthor, RrsetWrite,
 use crate::dns::wire::name::Name;
 use crate::dns::zone::acme_challenge::{ChallengeToken, TokenChange};
 
-/// Returns whether a write publishes or removes an ACME challenge.
+/// Returns whether `write`, a change to a dynamic RRset, publishes or removes the TXT record of an ACME
+/// DNS-01 challenge.
 pub fn is_acme_challenge(write: &RrsetWrite) -> bool {
     matches!(write.key.writer, RrsetWriter::AcmeChallenge(_))
 }

@@ -53,8 +53,9 @@ const fn refused_response(error: &'static ExtendedError) -> UpdateResponse {
     UpdateResponse { rcode: rcode::REFUSED, error: Some(error) }
 }
 
-/// Validates an UPDATE that `key` signed, and returns its changes to ACME challenge names. Either all of them
-/// apply, or none.
+/// Validates the DNS UPDATE in `message`, which the TSIG `key` signed, and returns its changes to the TXT
+/// records of ACME challenge names. Either all of them apply, or none. `key` and `client_address` identify
+/// the client, so that deleting an RRset removes only that client's tokens.
 ///
 /// # Errors
 /// The response to a rejected UPDATE, with the reason.

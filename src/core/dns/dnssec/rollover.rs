@@ -64,7 +64,8 @@ fn is_deleted(times: &KeyTiming, now: u64) -> bool {
     times.delete.is_some_and(|delete| delete <= now)
 }
 
-/// Returns whether a key is being introduced into the zone or retired from it.
+/// Returns whether a DNSSEC key with the schedule `times` is in a rollover at the Unix time `now`: it is
+/// being introduced into the zone or retired from it.
 fn is_in_transition(times: &KeyTiming, now: u64) -> bool {
     let KeyTiming { activate, inactive, delete, sync_publish, sync_delete, .. } = *times;
     let is_incoming = [activate, sync_publish].into_iter().flatten().any(|time| time > now);
@@ -289,7 +290,8 @@ pub fn advance_rollovers(zone_keys: &mut [ZoneKey], origin: &Name, parent: &Pare
     changed
 }
 
-/// Returns whether a key has been out of the zone long enough for its files to be deleted.
+/// Returns whether a DNSSEC key with the schedule `times` has been out of the zone long enough (90 days) at
+/// the Unix time `now` for its files to be deleted.
 pub fn is_purgeable(times: &KeyTiming, now: u64) -> bool {
     let last = [times.delete, times.sync_delete].into_iter().flatten().max();
     times.delete.is_some() && last.is_some_and(|last| last + FILE_RETENTION_SECS <= now)
@@ -303,8 +305,9 @@ pub fn secs_until_next_step(times: &KeyTiming, now: u64) -> Option<u64> {
     steps.filter(|step| (now + 1..AWAITING_DS).contains(step)).min().map(|step| step - now)
 }
 
-/// Describes a key's current state for operators. `is_withdrawing_ds` means that the parent is being asked to
-/// remove its DS records.
+/// Describes a DNSSEC key's rollover state for operators, such as `published; not yet active`. `parent` holds
+/// the parent zone's DS records, or is `None` if the parent has not responded. `is_withdrawing_ds` means that
+/// the parent is being asked to remove its DS records.
 pub fn describe_key_state(
     origin: &Name,
     key: &PublicKey,

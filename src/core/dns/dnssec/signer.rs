@@ -172,7 +172,9 @@ impl<'r> CoveredRrset<'r> {
 }
 
 impl ZoneSigner {
-    /// Creates the signer for a zone's keys at `unix_secs`. Returns `None` if no key is active.
+    /// Creates the DNSSEC signer for the zone `origin`. Selects which of `zone_keys` sign, and which appear
+    /// in the DNSKEY and CDS records, according to their schedules at `unix_secs`. Returns `None` if no key
+    /// is active.
     pub fn new(
         origin: &Name,
         zone_keys: &[ZoneKey],

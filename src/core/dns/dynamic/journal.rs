@@ -297,7 +297,8 @@ impl LogSegment {
 }
 
 impl Default for DeletionLog {
-    /// Creates an empty log with the default size limit.
+    /// Creates an empty log of recently deleted dynamic records, which is kept for peer nameservers that
+    /// missed the deletions. It has the default size limit.
     fn default() -> DeletionLog {
         DeletionLog {
             segments: VecDeque::new(),

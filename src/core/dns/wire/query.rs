@@ -235,8 +235,10 @@ fn read_opcode(message: &[u8]) -> u8 {
     message[2] >> 3 & 15
 }
 
-/// Handles an opcode other than QUERY. Except for UPDATE, the result is NOTIMP, with the question and an OPT
-/// record if they can be parsed (RFC 8906 §3.1.4, RFC 6891 §6.1.1).
+/// Handles a message with an opcode other than QUERY. Except for UPDATE, the result is NOTIMP, with the
+/// question and an OPT record if they can be parsed (RFC 8906 §3.1.4, RFC 6891 §6.1.1). The message is the
+/// first `len` bytes of `buf`, and `prefix` is the start of `buf` as a fixed-size array. Stores what it can
+/// parse in `name` and `query`.
 #[cold]
 fn reject_other_opcode(
     buf: &[u8],

@@ -55,7 +55,9 @@ pub enum AdditionalRecords {
 }
 
 impl CompiledZones {
-    /// Precompiles all answers for `zones`.
+    /// Builds the query-time lookup table for `zones`, with all their answers precompiled to wire format.
+    /// `additional` says whether answers include the addresses of the hosts that records such as MX point to.
+    /// Fails if a response is too large for a DNS message.
     pub fn new(
         zones: Vec<ZoneRecords>,
         additional: AdditionalRecords,

@@ -227,6 +227,7 @@ impl CompiledZones {
     }
 
     /// Looks up the answer for a nonexistent name, which its closest encloser determines (RFC 4592 §3.3.1).
+    /// `scratch` is overwritten with each ancestor that is tried.
     fn lookup_closest_encloser(&self, name: &QueryName, scratch: &mut QueryName, qtype: u16) -> LookupResult {
         let mut offset = 0;
         let mut labels = name.label_count();

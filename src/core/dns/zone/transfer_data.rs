@@ -76,7 +76,8 @@ impl WireRecordList {
         WireRecordList::from_sorted(rows.iter().map(|row| &row[..]))
     }
 
-    /// Keeps the records in the given order, for a transfer that is never [diffed](WireRecordList::diff).
+    /// Encodes `records` in wire format and keeps them in the given order instead of sorting them. Use it
+    /// only for a zone transfer that is never [diffed](WireRecordList::diff) for IXFR.
     pub(crate) fn from_unsorted(records: impl IntoIterator<Item = Record>) -> WireRecordList {
         let rows: Vec<Vec<u8>> = records.into_iter().map(|record| encode_record(&record)).collect();
         WireRecordList::from_sorted(rows.iter().map(|row| &row[..]))

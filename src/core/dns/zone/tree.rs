@@ -173,7 +173,8 @@ pub(crate) enum TreeMatch {
 }
 
 impl NameTree {
-    /// Collects the names of `zones`. A name belongs to the deepest zone that contains it.
+    /// Builds the tree of all names and records in `zones`, from which answers are precompiled. A name
+    /// belongs to the deepest zone that contains it.
     pub(crate) fn new(zones: Vec<ZoneRecords>) -> NameTree {
         let mut tree = NameTree::default();
         for zone in &zones {

@@ -72,7 +72,8 @@ pub(crate) struct ZoneDiff {
 }
 
 impl ZoneVersion {
-    /// Creates a zone version that has no known predecessor.
+    /// Creates a copy of a zone's contents at `serial` for transfer to secondaries, from its `soa` and its
+    /// other `records`. It has no known predecessor, and so no IXFR diffs.
     pub(crate) fn new(soa: Record, serial: u32, records: WireRecordList) -> ZoneVersion {
         let (soa, records) = (with_serial(soa, serial), Arc::new(records));
         ZoneVersion {

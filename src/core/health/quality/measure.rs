@@ -135,8 +135,9 @@ impl PathQuality {
     }
 }
 
-/// Returns the confidence interval of a `proportion` observed in this number of `probes`: Wilson's score
-/// interval (*Probable Inference, the Law of Succession, and Statistical Inference*, 1927).
+/// Returns the lower and upper bound of the confidence interval of a `proportion` observed in this number of
+/// `probes`. `sigmas` is the confidence level as a z-score. Uses Wilson's score interval (*Probable
+/// Inference, the Law of Succession, and Statistical Inference*, 1927).
 pub(super) fn wilson_interval(proportion: f64, probes: u32, sigmas: f64) -> (f64, f64) {
     let (n, z2) = (f64::from(probes.max(1)), sigmas * sigmas);
     let (center, denominator) = (proportion + z2 / (2.0 * n), 1.0 + z2 / n);
@@ -144,8 +145,8 @@ pub(super) fn wilson_interval(proportion: f64, probes: u32, sigmas: f64) -> (f64
     (((center - margin) / denominator).max(0.0), ((center + margin) / denominator).min(1.0))
 }
 
-/// Returns the average retransmission delay at this loss rate, in ms. Accounts for retransmissions being lost
-/// too.
+/// Returns the average delay, in ms, that retransmissions add on a network path that loses the fraction
+/// `loss` of its packets. Assumes 1 s per retransmission, and accounts for retransmissions being lost too.
 fn retransmission_delay_ms(loss: f64) -> f64 {
     let loss = loss.clamp(0.0, MAX_LOSS);
     RETRANSMISSION_MS * loss / (1.0 - loss)

@@ -176,9 +176,10 @@ impl ProbeScheduler {
         recently_failed
     }
 
-    /// Counts the probed addresses whose probes fail, out of those in `family` that count as up (perhaps only
-    /// because their verdict is frozen) or did until recently. Addresses that respond again are part of the
-    /// total: once most do, a few failed ones do not indicate that this server is cut off.
+    /// Counts how many of the addresses in `family` that count as up, or did until recently, are failing
+    /// their probes. An address can be both up and failing because health verdicts are frozen while this
+    /// server seems cut off from the network. Addresses that respond again are part of the total: once most
+    /// do, a few failed ones do not indicate that it is cut off.
     pub(super) fn count_masked_failures(&self, family: IpFamily, now: Instant) -> TargetFraction {
         let up = self.family_targets(family).filter(|scheduled| match scheduled.effective_verdict() {
             Verdict::Up | Verdict::Suspect { .. } => true,

@@ -136,9 +136,10 @@ impl HealthTable {
 }
 
 impl LiveTargetHealth {
-    /// Scores how well this health record from a running server matches `key`, which has the same IP address
-    /// but possibly other names. Returns whether the health check, cluster and node names match and whether
-    /// the record is up; the greatest array is the best match. As in a reload, being up only breaks ties.
+    /// Scores how well this health record, exported by a running server, matches the probed address `key`,
+    /// which has the same IP address but possibly other names. Returns `[same health check, same cluster,
+    /// same node, record is up]`. The lexicographically greatest array is the best match, so, as in a reload,
+    /// being up only breaks ties.
     fn similarity_to(&self, key: &TargetKey) -> [bool; 4] {
         [
             self.check == key.check,
@@ -148,8 +149,9 @@ impl LiveTargetHealth {
         ]
     }
 
-    /// Overwrites the health of the probed address `entry` with this one. `regions` has the names of the
-    /// configured probe regions, in order.
+    /// Overwrites `entry`, the stored health of a probed address, with this health record, which a running
+    /// server exported. `regions` has the names of the configured probe regions (where nameservers probe
+    /// from), in order.
     fn apply_to(&self, entry: &mut HealthTableEntry, regions: &[Arc<str>], now: Instant) {
         let ago = |age: Duration| now.checked_sub(age).unwrap_or(now);
         let import_verdict = |verdict: LiveVerdict| match verdict {

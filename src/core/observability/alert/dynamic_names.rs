@@ -43,8 +43,9 @@ pub(super) fn names_down_conditions(
     by_zone.into_iter().map(condition).collect()
 }
 
-/// Returns a condition for each zone with names that have IPv6 in only some of their clusters, unless the
-/// `ipv6` setting says how to handle that.
+/// Returns an alert condition for each dynamic (RFC 2136) zone with names that have IPv6 addresses in only
+/// some of their clusters, which may send dual-stack clients to a distant cluster. Skips names whose `ipv6`
+/// setting says how to handle that.
 pub(super) fn incomplete_ipv6_conditions(
     snapshot: &Snapshot,
     analyzer: &ViewerImpactAnalyzer<'_>,

@@ -145,8 +145,8 @@ pub fn stale_database_conditions(
     stale.map(condition).collect()
 }
 
-/// Returns one condition for each RTT table whose newest measurement is older than `max_age`. Tables without
-/// a date are skipped.
+/// Returns an alert condition for each RTT table (measured RTTs from clients to clusters) in the compiled
+/// configuration `plan` whose newest measurement is older than `max_age`. Tables without a date are skipped.
 pub fn stale_measurement_conditions(
     plan: &Plan,
     max_age: Duration,
@@ -437,8 +437,10 @@ fn all_down_condition(
     }
 }
 
-/// Builds the alert condition for the node address `member`, which is down or fails intermittently under the
-/// health check that services use. The caller fills in the affected cluster and the start time.
+/// Builds the alert condition of `kind` for the node address `member`, which is down or fails intermittently.
+/// `pool` holds the health of its cluster's nodes under the check that services use, and `analyzer` finds the
+/// names in dynamic zones that can no longer use the cluster. The caller fills in the affected cluster and
+/// the start time.
 fn node_condition(
     kind: AlertKind,
     pool: &PoolEvaluation<'_>,

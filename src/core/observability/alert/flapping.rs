@@ -45,8 +45,9 @@ struct FlappingCluster {
 }
 
 impl FlapMonitor {
-    /// Creates a monitor that resumes the alerts for flapping clusters among those `reported` before a
-    /// restart. Each such cluster is assumed to have last failed at `now`.
+    /// Creates a monitor that alerts on flapping clusters (those that go down repeatedly), and resumes the
+    /// flapping alerts among those `reported` before a restart. Each such cluster is assumed to have last
+    /// failed at `now`.
     pub fn from_stored(reported: &[StoredAlert], now: Instant) -> FlapMonitor {
         let restore = |stored: &StoredAlert| {
             let condition = stored.condition.clone();

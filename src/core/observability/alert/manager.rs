@@ -98,7 +98,8 @@ pub struct StoredAlert {
 }
 
 impl AlertManager {
-    /// Creates a manager with no alerts.
+    /// Creates a manager that turns detected problems into notifications when alerts fire, repeat and
+    /// resolve, after the delays in `timing`. It starts with no alerts.
     pub fn new(timing: AlertTiming) -> AlertManager {
         AlertManager { timing, ..AlertManager::default() }
     }
@@ -108,8 +109,8 @@ impl AlertManager {
         self.timing = timing;
     }
 
-    /// Restores reported alerts after a restart. They are not reported again, and they resolve after
-    /// `resolve_after` unless their conditions are still active.
+    /// Restores the alerts that were firing before a restart. No new notification is sent for them, and they
+    /// resolve after the `resolve_after` delay unless their problems are detected again.
     pub fn restore(&mut self, stored: Vec<StoredAlert>, now: Duration) {
         self.advance_clock(now);
         for StoredAlert { condition, group, at: reported_at } in stored {
@@ -204,7 +205,9 @@ impl AlertManager {
         reported.collect()
     }
 
-    /// Records the current time. If the clock has jumped, shifts all stored times by the same amount.
+    /// Records the current Unix time. If the clock was set back or has jumped ahead since the last call,
+    /// shifts the times stored with all alerts by the same amount, so that the jump does not fire or resolve
+    /// any.
     fn advance_clock(&mut self, now: Duration) {
         let Some(last) = self.last_call.replace(now) else { return };
         if now >= last && now - last < CLOCK_JUMP_THRESHOLD {
@@ -363,8 +366,9 @@ impl AlertManager {
         notifications
     }
 
-    /// Computes the counts for notification summaries: the reported alerts in each notification group and, by
-    /// alert kind, the affected nodes or clusters in each cluster and region.
+    /// Computes the figures for notification summaries such as "2 of 8 nodes down". Counts the reported
+    /// alerts in each group of alerts that are notified together and, by alert kind, the affected nodes or
+    /// clusters in each cluster and region.
     fn compute_summary_counts(&self) -> SummaryCounts {
         let mut counts = SummaryCounts::default();
         let mut counted = BTreeSet::new();

@@ -184,7 +184,8 @@ fn format_speech_text(notification: &Notification) -> String {
     notification.summary.replace(['<', '>', '&', '"', '\'', '`'], " ")
 }
 
-/// Formats a chat bot message of at most `max_bytes` bytes that lists as many alerts as fit. It starts with
+/// Formats an alert notification as a chat bot message of at most `max_bytes` bytes that lists as many alerts
+/// as fit. `context` supplies this nameserver's name and the runbook link. The message starts with
 /// `steerdns`, which can serve as the keyword that a bot requires.
 pub fn format_bot_message(
     notification: &Notification,
@@ -216,7 +217,8 @@ pub fn shorten_notification(notification: &Notification) -> Option<Notification>
     Some(Notification { summary, alerts: Vec::new(), ..notification.clone() })
 }
 
-/// Returns the subject and the body of the email for a notification.
+/// Returns the subject and the body of the email for an alert notification. They name the nameserver `server`
+/// that sends it, and link to the alert's entry in `runbook`.
 pub fn format_email(
     notification: &Notification,
     MessageContext { server, runbook }: MessageContext<'_>,
@@ -236,7 +238,8 @@ pub fn format_email(
     (subject, text)
 }
 
-/// Converts an alert for Alertmanager (`POST /api/v2/alerts`). `resolved_at` is `None` while the alert is
+/// Converts an alert for Alertmanager (`POST /api/v2/alerts`). `context` supplies this nameserver's name and
+/// the runbook link. `resolved_at` and `now` are Unix times, and `resolved_at` is `None` while the alert is
 /// firing.
 pub fn to_alertmanager_json(
     alert: &Alert,

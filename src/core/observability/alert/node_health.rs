@@ -75,9 +75,9 @@ pub(super) type UnavailableNode<'s> = (Option<Instant>, &'s Node);
 /// A cluster, with the check and the family under which it is evaluated.
 pub(super) type EvaluationKey = (ClusterId, CheckId, IpFamily);
 
-/// Returns the clusters that services choose among, including fallbacks, each with its health check and
-/// address family. Names that always point to a single cluster (the `expose` setting) make no choice and are
-/// not included.
+/// Returns the clusters that services choose among in the compiled configuration `plan`, including fallbacks,
+/// each with its health check and address family. Names that always point to a single cluster (the `expose`
+/// setting) make no choice and are not included.
 fn used_pool_keys(plan: &Plan) -> BTreeSet<EvaluationKey> {
     let groups = plan.groups.iter().flat_map(|group| group.candidates.iter().map(|id| (*id, group.kind)));
     let steering = plan.routes.iter().filter(|route| route.is_steering());
@@ -130,7 +130,7 @@ impl<'s> PoolEvaluation<'s> {
         evaluations
     }
 
-    /// Returns the cluster, health check and address family that identify this evaluation.
+    /// Returns the cluster, health check and address family whose node health this value describes.
     pub(super) fn key(&self) -> EvaluationKey {
         (self.id, self.check, self.family)
     }
@@ -141,7 +141,8 @@ impl<'s> PoolEvaluation<'s> {
     }
 
     /// Returns the cluster's node addresses in the evaluated address family, in configuration order, each
-    /// with its node and any operator override. Omits addresses from an inventory that have never been up.
+    /// with its node and any operator override. Omits addresses that service discovery has added and that
+    /// have never been up.
     pub(super) fn members(&self) -> impl Iterator<Item = PoolMember<'s>> {
         self.all_members().filter(|member| !self.is_starting(member))
     }

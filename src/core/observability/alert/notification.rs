@@ -118,8 +118,9 @@ pub(super) struct AffectedCount {
     pub(super) total: usize,
 }
 
-/// Formats the summary line for `conditions`, which all have the given kind. `scope` is the key of their
-/// cluster or region, and `counts` says how much of it is affected.
+/// Formats the summary line of a notification that the alerts in `conditions`, all of the given `kind`, have
+/// fired, are still firing or have resolved, as `event` says. `scope` is the name of their cluster or region,
+/// and `counts` says how many of its nodes or clusters are affected.
 pub(super) fn format_summary(
     event: AlertEvent,
     kind: AlertKind,
@@ -145,7 +146,9 @@ pub(super) fn format_summary(
     sanitize_line(&format!("{prefix}{sentence}"))
 }
 
-/// Formats a summary that counts the affected nodes or clusters in `scope`, such as "sin: 2 of 8 nodes down".
+/// Formats an alert notification's summary from the `counts` of affected nodes or clusters in the cluster or
+/// region named `scope`, such as "sin: 2 of 8 nodes down". `conditions` are the notification's alerts, all of
+/// the given `kind`. If `event` says that they resolved, the summary says how many recovered.
 fn format_count_summary(
     event: AlertEvent,
     kind: AlertKind,

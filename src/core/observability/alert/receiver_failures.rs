@@ -52,8 +52,9 @@ impl ReceiverFailureMonitor {
         }
     }
 
-    /// Records that no alert notification is waiting for this destination, for example because another
-    /// nameserver has delivered it. That ends the failure, unless a notification was dropped recently.
+    /// Records that no alert notification is waiting for this destination (such as a webhook), for example
+    /// because another nameserver has delivered it. The destination then no longer counts as failing, unless
+    /// a notification to it was dropped recently.
     pub fn record_empty_queue(&mut self, now: Duration) {
         let is_recent = |dropped_at: Duration| now.saturating_sub(dropped_at) < DROP_REPORT_TIME;
         self.0 = self.0.take().filter(|failures| failures.dropped_at.is_some_and(is_recent));

@@ -93,7 +93,8 @@ pub struct RestoredSecondaryAlerts {
 }
 
 impl RestoredSecondaryAlerts {
-    /// Selects the alerts about secondaries from those that were reported before the restart.
+    /// Creates the set of alerts about secondary nameservers that stay active for a while after a restart at
+    /// `now`. Takes them from `reported`, the alerts that were firing before the restart.
     pub fn from_stored(reported: &[StoredAlert], now: Instant) -> RestoredSecondaryAlerts {
         let conditions = reported.iter().map(|stored| &stored.condition);
         let matching =

@@ -114,7 +114,8 @@ impl ViewerImpact {
         }
     }
 
-    /// Returns the impact when `family` is down and the other address family works.
+    /// Returns the impact on end users when all addresses in `family` are down and the other address family
+    /// works: `Ipv6Only` if IPv4 is down, and vice versa.
     fn for_family_outage(family: IpFamily) -> ViewerImpact {
         match family {
             IpFamily::V4 => ViewerImpact::Ipv6Only,
@@ -415,8 +416,9 @@ fn compute_group_impact(snapshot: &Snapshot, group_index: usize) -> ViewerImpact
     outage_impact(&services).unwrap_or_else(|| forced_up_impact(snapshot, group))
 }
 
-/// Returns what happens to the viewers (end users) of a group of names in a dynamic zone who have no usable
-/// cluster, or `None` if all have one. See [`outage_impact`].
+/// Returns what happens to the viewers (end users) who have no usable cluster for the names in `group`, or
+/// `None` if all have one. `group` holds names in a dynamic (RFC 2136) zone that send their clients to the
+/// same clusters. See [`outage_impact`].
 fn dynamic_names_impact(snapshot: &Snapshot, group: &NameGroup) -> Option<ViewerImpact> {
     let (plan, service) = (&snapshot.plan, group.service_view(snapshot));
     let policy = &plan.policies[usize::from(plan.services[group.route.service.0 as usize].policy.0)];

@@ -151,9 +151,9 @@ fn has_healthy_nodes(pool: &PoolSnapshot) -> bool {
     has_nodes && !pool.is_forced_up && !pool.is_mostly_failing
 }
 
-/// Returns whether clients with the cluster preference order `list` would get healthy nodes, unproven ones or
-/// only a last resort if they reconnected to `route`'s service. `view` holds the health of all clusters as
-/// seen from one region.
+/// Returns what clients with the cluster preference order `list` would get if they reconnected to `route`'s
+/// service: healthy nodes, unproven ones (forced up, mostly failing or never probed), or only drained or
+/// failed nodes. `view` holds the health of all clusters as seen from one region.
 fn alternative_for_list(
     view: &[Arc<ClusterPools>],
     route: &ServiceRoute,

@@ -253,9 +253,10 @@ impl EvictionManager {
         current.chain(self.restored.clone()).collect()
     }
 
-    /// Reevaluates which nodes must have their clients evicted (disconnected) after the snapshot or the hooks
-    /// have changed. Schedules new evictions, cancels obsolete ones, and appends the cancellations to
-    /// `events`.
+    /// Reevaluates which nodes must have their clients evicted (disconnected) after node health in `snapshot`
+    /// or the `hooks` (the HTTP requests or programs that disconnect clients) have changed. Schedules new
+    /// evictions, cancels obsolete ones, and appends the cancellations to `events`. `fleet` holds the other
+    /// nameservers' evictions.
     fn reassess(
         &mut self,
         snapshot: &Arc<Snapshot>,
@@ -284,8 +285,10 @@ impl EvictionManager {
 
 impl EvictionSubject {
     /// Starts to track whether a node's clients must be evicted (disconnected). `claim` is the record of its
-    /// eviction from before a restart, if any. The node may have left DNS responses just now or long ago, so
-    /// resolvers may cache it for another `ttl`, and no other nameserver's eviction of it counts as outdated.
+    /// eviction from before a restart, if any.
+    ///
+    /// It is unknown when the node left DNS responses, so this assumes that resolvers may cache it for
+    /// another `ttl`, and that any eviction of it by another nameserver is still relevant.
     fn new(ttl: Duration, claim: Option<EvictionClaim>, now: Instant) -> EvictionSubject {
         EvictionSubject {
             assessment: EvictionAssessment { ttl, eligibility: EvictionEligibility::Exempt },
@@ -382,9 +385,9 @@ impl PendingEviction {
         found
     }
 
-    /// Makes this eviction (disconnection of a node's clients) wait, so that this nameserver no longer claims
-    /// it and must await its turn again. Returns a `Postponed` step if `obstacle` is set and differs from the
-    /// last one reported.
+    /// Puts this eviction (disconnection of a node's clients) on hold. This nameserver no longer claims it,
+    /// and must wait for its turn among the nameservers again. `obstacle` is the reason to report, if any,
+    /// such as a rate limit; returns a `Postponed` step if it is set and differs from the last one reported.
     fn block(&mut self, obstacle: Option<EvictionObstacle>) -> Option<EvictionStep> {
         self.phase = EvictionPhase::Blocked;
         let obstacle = obstacle?;

@@ -48,8 +48,8 @@ pub enum ExpectationResult {
 }
 
 /// Tests the operator's expectations (which answer certain clients must get while certain nodes are down)
-/// against `plan`, and returns their results in order. `locations` is required only if one of them [depends
-/// on geolocation](Expectation::needs_geolocation).
+/// against the compiled configuration `plan`, and returns their results in order. `locations` is required
+/// only if one of them [depends on geolocation](Expectation::needs_geolocation).
 pub fn evaluate_expectations(
     plan: &Arc<Plan>,
     expectations: &[&Expectation],
@@ -339,8 +339,9 @@ fn client_subnet_for(client: IpAddr) -> Prefix {
     Prefix::new_masked(client, ecs_prefix_len(IpFamily::from_address(client)))
 }
 
-/// Returns the client subnet and the resolver address of a simulated query. The resolver has the client's
-/// address, for policies that ignore client subnets.
+/// Returns the ECS option and the resolver address for a simulated query on behalf of `client`. The option
+/// holds the client's /24 or /56 if `known_by` is `ClientSubnet`, and is `None` otherwise. The resolver
+/// always has the client's address, for policies that ignore ECS.
 fn simulate_query_source(known_by: SlotSource, client: IpAddr) -> (Option<ClientSubnet>, IpAddr) {
     match known_by {
         SlotSource::ClientSubnet => {

@@ -33,7 +33,8 @@ struct SubnetPart<'v> {
 
 /// Finds the addresses that determined the answer for the client's /24 or /56, which gets one answer even if
 /// it spans several locations. They are the largest part of the subnet whose own cluster order matches the
-/// order in `map`. `rank` ranks the clusters for one address.
+/// one that `map`, the compiled `policy`, gives the subnet. `vicinity` holds the geolocation data for the
+/// subnet, and `rank` ranks the clusters for one address.
 pub(super) fn find_dominant_part<'v>(
     vicinity: &'v SubnetLocations,
     client: &SteeringClient,

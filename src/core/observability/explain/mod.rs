@@ -100,7 +100,8 @@ pub struct ExplainContext<'b> {
 }
 
 /// Explains how the answer is chosen for the service and address family of `route`, for a query from the
-/// resolver `peer` with the ECS option `subnet`.
+/// resolver `peer` with the ECS option `subnet`. `context` adds data that answering does not need, such as
+/// geolocation details and network path measurements.
 pub fn explain_route(
     snapshot: &Snapshot,
     route: &ServiceRoute,
@@ -113,8 +114,10 @@ pub fn explain_route(
     explain_name(snapshot.service_view(route), owner, subnet, peer, now, context)
 }
 
-/// Explains the answer for `name`, which belongs to the service in `view`, for a query from `peer` with the
-/// given client subnet.
+/// Explains, for `explain` output, how the answer for `name` is chosen for a query from the resolver `peer`
+/// with the ECS option `subnet`. `view` is the service that `name` belongs to, with its current health.
+/// `context` adds data that answering does not need, such as geolocation details and network path
+/// measurements.
 pub fn explain_name(
     view: ServiceView<'_>,
     name: &Name,
@@ -254,8 +257,9 @@ fn format_location(location: &GeoLocation) -> String {
     if parts.is_empty() { "unknown".into() } else { parts.join(", ") }
 }
 
-/// Describes what the costs in a ranking are based on: distance, configuration order, or measured RTTs.
-/// `unix_time` is used to show the age of measurements.
+/// Describes, for `explain` output, what a client's cluster order in `ranking` is based on: distance,
+/// configuration order, or measured RTTs. The current `unix_time`, if given, is used to show the age of
+/// measurements.
 fn describe_cost_basis(policy: &Policy, ranking: &ClientRanking, unix_time: Option<Duration>) -> String {
     let first = ranking.order.first().and_then(|first| policy.rtt_rows.get(first.rtt_row?));
     match (ranking.basis, first) {
@@ -281,8 +285,8 @@ fn describe_cost_basis(policy: &Policy, ranking: &ClientRanking, unix_time: Opti
     }
 }
 
-/// Describes the policy rule that determined a client's cluster order in `ranking`, or says that none
-/// matched.
+/// Describes, for `explain` output, the policy rule that determined a client's cluster order in `ranking`, or
+/// says that none matched. `plan`, the compiled configuration, supplies the cluster names.
 fn describe_rule(plan: &Plan, policy: &Policy, ranking: &ClientRanking) -> String {
     let Some(index) = ranking.rule else {
         return "none (no rule matches, so the default ranking applies)".into();
@@ -300,7 +304,9 @@ fn describe_rule(plan: &Plan, policy: &Policy, ranking: &ClientRanking) -> Strin
     format!("rule {} of `{}`: {keyword} {}", index + 1, policy.key, keys.join(", "))
 }
 
-/// Describes why the answer has its ECS scope prefix length.
+/// Describes, for `explain` output, why an answer has its ECS scope prefix length. `client` is the address
+/// that the answer was chosen for, `subnet` is the query's ECS option, and `placement` is the result of the
+/// client's lookup in the policy, including the scope.
 fn describe_scope(
     client: &SteeringClient,
     subnet: Option<&ClientSubnet>,

@@ -158,9 +158,10 @@ impl ExplainedNode {
     }
 }
 
-/// Describes each cluster in the client's preference order, best first, with its cost, health and nodes.
-/// `ranking` is the client's own ranking if its location is known, and `path_for` looks up the measurement of
-/// the network path to a cluster.
+/// Describes each cluster in a client's preference order for `service`, best first, with its latency cost,
+/// health and nodes. `placement` is the result of the client's lookup in the policy, including its preference
+/// list, which similar clients share. `ranking` is the client's own ranking if its location is known, and
+/// `path_for` looks up the measurement of the network path to a cluster.
 pub(super) fn explain_ranked_list(
     service: ServiceView<'_>,
     placement: &ClientMapping<'_>,

@@ -19,7 +19,10 @@ pub(super) struct ExplainedTtl {
     pub is_reduced: bool,
 }
 
-/// Explains the TTL of the answer for the client in `mapping`, given the `result` of choosing its cluster.
+/// Returns, for `explain` output, the TTL of a client's answer and the reason for it. `view` is the service
+/// with its current health, `mapping` holds the client's cluster preference list and hash slot, and `source`
+/// says whether the client is identified by its ECS subnet or its resolver. `result` is the chosen cluster,
+/// or why there is none.
 pub(super) fn explain_ttl(
     view: ServiceView<'_>,
     mapping: &ClientMapping<'_>,

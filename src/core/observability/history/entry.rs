@@ -253,8 +253,9 @@ pub struct AuditSummary {
 }
 
 impl AuditSummary {
-    /// Summarizes an audit log entry. Returns `None` for an invalid-token entry, which changes nothing and
-    /// which anyone can cause.
+    /// Extracts who changed what, and the outcome, from a JSON audit log entry, for the history log. Returns
+    /// `None` for an entry about a request with an invalid token, which changes nothing and which anyone can
+    /// cause.
     pub fn from_audit_entry(entry: &Value) -> Option<AuditSummary> {
         let text = |key: &str| {
             sanitize_line(entry[key].as_str().unwrap_or_default().lines().next().unwrap_or_default())

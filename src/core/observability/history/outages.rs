@@ -177,9 +177,10 @@ impl TargetOutageTracker {
         self.outage.clone().filter(|_| self.outage != before)
     }
 
-    /// Creates the outage record of a probed address that is now down. `is_same_verdict` says whether this
-    /// server's own health verdict is unchanged since the last snapshot. If it was already down, the address
-    /// had stayed in DNS responses only because its cluster needed it.
+    /// Creates the history log's outage record for a probed address that now counts as down.
+    /// `is_same_verdict` is true if this server's own probe status for the address is unchanged since the
+    /// last snapshot. If that status is down, the outage starts only now because the address was kept in DNS
+    /// responses until other nodes in its cluster recovered.
     fn start_outage(&mut self, observation: &TargetObservation<'_>, is_same_verdict: bool) -> TargetOutage {
         let TargetObservation { state, time, .. } = *observation;
         let (spec, local) = (&state.target.spec, &state.local_verdict);

@@ -193,7 +193,7 @@ impl HomeTraffic {
 
 /// Iterates over the IDs of the statistics counters for DNS answers that point to `cluster`, for the services
 /// in `group` (services that always choose the same clusters). Names can share a counter, so each ID comes
-/// with the number of the group's names that it covers.
+/// with the number of the group's names that it covers. `plan` is the compiled configuration.
 fn answer_counters(
     plan: &Plan,
     group: &ClientGroup,

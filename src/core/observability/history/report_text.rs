@@ -250,8 +250,8 @@ impl ReportSectionBuilder<'_> {
         ReportRow { cells, is_severe }
     }
 
-    /// Builds a section with at most [`MAX_TABLE_ROWS`] rows, keeping severe rows in preference to others.
-    /// `empty_text` replaces an empty table.
+    /// Builds a table of the incident report with at most [`MAX_TABLE_ROWS`] rows. If there are more, rows
+    /// marked as severe are kept in preference to others. `empty_text` replaces an empty table.
     fn build_section(
         &self,
         title: &str,

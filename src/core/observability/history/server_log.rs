@@ -51,8 +51,8 @@ impl ServerLog {
         logs
     }
 
-    /// Parses the lines of one server into a log called `name`, regardless of the names that the server had
-    /// before.
+    /// Parses one server's history log (JSON lines of outages, rerouting and other events) and names it
+    /// `name`. All entries go into the one log, even those written under the server's earlier names.
     pub fn parse(name: &str, lines: &[u8]) -> ServerLog {
         let entries = ServerLog::parse_all(lines).into_iter().flat_map(|log| log.entries);
         ServerLog { name: name.into(), entries: entries.collect() }

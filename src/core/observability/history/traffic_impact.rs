@@ -38,7 +38,8 @@ pub(super) struct ShiftPhase {
 }
 
 impl ShiftPhase {
-    /// Returns the phase's weight in an average over clients and time: its share multiplied by its duration.
+    /// Returns the weight of this interval of rerouting in an average over clients and time: the share of
+    /// clients that it affected, multiplied by its duration in ms.
     fn weight(&self) -> f64 {
         self.share * (self.until_ms - self.since_ms).max(1) as f64
     }

@@ -154,9 +154,9 @@ impl TrafficShiftTracker {
         self.query_shares.record_counts(counts, now)
     }
 
-    /// Regroups the names in dynamic (RFC 2136) zones so that the clients of each group choose the same
-    /// clusters. Also finds the clusters that are failing open, meaning that their nodes are in DNS responses
-    /// although they are down.
+    /// Rebuilds the groups of names in dynamic (RFC 2136) zones whose clients choose the same clusters, for
+    /// which rerouting is tracked together. Also finds the clusters that are failing open, meaning that their
+    /// nodes are in DNS responses although they are down.
     fn rebuild_audiences(&mut self, snapshot: &Snapshot) {
         self.audiences.truncate(self.configured_audience_count);
         self.audiences.extend(ClientGroup::collect_dynamic(&[snapshot]));

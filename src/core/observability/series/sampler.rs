@@ -28,8 +28,9 @@ pub struct CounterReading {
 }
 
 impl CounterReading {
-    /// Reads the query counters in `queries`, whose clusters `labels` names, and the probe counters in
-    /// `health`.
+    /// Captures the current totals of DNS answers by cluster, responses by rcode and health probes, for the
+    /// traffic and health graphs. `queries` holds the query counters, `labels` maps them to cluster names,
+    /// and `health` holds the probe counters.
     pub fn new(queries: &QueryTotals, labels: &CounterRegistry, health: &HealthStats) -> CounterReading {
         let mut reading = CounterReading { probes: health.probe_durations(), ..CounterReading::default() };
         for ((cluster, reason), count) in queries.steered_counts_by_cluster(labels) {
@@ -83,7 +84,8 @@ pub struct SeriesSampler {
 }
 
 impl SeriesSampler {
-    /// Creates a sampler for a server whose counters were all zero at `started`.
+    /// Creates a sampler that periodically records query counts and node health for the graphs, and tracks
+    /// each cluster's share of traffic. `started` is when the server started, with all counters at zero.
     pub fn new(started: Instant) -> SeriesSampler {
         SeriesSampler {
             last: (CounterReading::default(), started),
@@ -119,7 +121,8 @@ impl SeriesSampler {
         self.shares.update_shares(snapshot, increase.answers, since..now, recorded_share)
     }
 
-    /// Updates the list of clusters and their health from `snapshot`, unless it is the same as last time.
+    /// Caches the cluster names and node health of `snapshot` for the next samples of the traffic and health
+    /// graphs. Does nothing if it is the same snapshot as last time.
     fn observe_snapshot(&mut self, snapshot: &Arc<Snapshot>) {
         if self.snapshot.as_ptr() == Arc::as_ptr(snapshot) {
             return;

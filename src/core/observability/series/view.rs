@@ -71,8 +71,9 @@ pub struct ClusterSeries {
 }
 
 impl SeriesView {
-    /// Extracts from `store` the time series that `request` selects, for the period that ends at `unix_time`.
-    /// Lists at most as many clusters as a configuration can have, and omits those removed longest ago.
+    /// Builds the data for the traffic and health graphs: extracts from `store` the period (hour, day or
+    /// week) and clusters that `request` selects, ending at `unix_time`. Lists at most as many clusters as a
+    /// configuration can have, and omits those removed longest ago.
     pub fn new(store: &SeriesStore, request: &SeriesRequest, unix_time: Duration) -> SeriesView {
         let (range, step_s, length) = (request.range, request.range.step_secs(), request.range.point_count());
         let last_start = i64::try_from(unix_time.as_secs() / step_s * step_s).unwrap_or(i64::MAX);

@@ -95,8 +95,8 @@ struct NodeSurvey {
 }
 
 impl DrainTracker {
-    /// Creates a tracker of how far the draining of nodes has progressed. `started` is when this server
-    /// started.
+    /// Creates a tracker of when nodes that an operator has drained or forced down have lost their clients
+    /// and are safe to stop. `started` is when this server started.
     pub fn new(started: Instant) -> DrainTracker {
         DrainTracker { started, histories: HashMap::new() }
     }
@@ -163,9 +163,10 @@ impl DrainTracker {
     }
 }
 
-/// Computes how far a drain has progressed, including when cached DNS answers expire and whether clients are
-/// still connected. Combines the up-to-date `history` of the operator's override `runtime` with `survey`, the
-/// current state of its nodes.
+/// Computes how far the drain by the operator's override `runtime` has progressed, including when cached DNS
+/// answers expire and whether clients are still connected. `history` must be up to date and says until when
+/// its nodes were in DNS responses, and `survey` holds their current state. `pending_servers` names the other
+/// nameservers that have not confirmed the override.
 fn build_progress(
     DrainInputs { now, unix_now, .. }: DrainInputs<'_>,
     runtime: &RuntimeOverride,
@@ -200,7 +201,8 @@ fn build_progress(
 impl NodeSurvey {
     /// Adds the nodes of cluster `id` that the operator's override `runtime` selects to this survey of drain
     /// progress, noting their connected clients and whether they are still in DNS responses. `last_resorts`
-    /// caches the result of [`find_last_resort_clusters`].
+    /// caches the result of [`find_last_resort_clusters`]: the clusters whose nodes stay in DNS responses
+    /// even if drained.
     fn add_cluster(
         &mut self,
         DrainInputs { snapshot, steering, now, .. }: DrainInputs<'_>,

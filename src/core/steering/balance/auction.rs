@@ -155,10 +155,10 @@ impl LoadAuction<'_> {
         best
     }
 
-    /// Returns the load that a cluster may carry when its congestion price (a surcharge on its latency cost)
-    /// is `price_ms`. The limit rises from the middle watermark at price 0 to the high watermark at
-    /// [`HIGH_WATERMARK_PRICE_MS`]. Beyond that price, it is as high as a shortage of total capacity
-    /// requires.
+    /// Returns the load that a cluster may carry when its congestion price (a surcharge on its latency cost
+    /// that pushes clients away) is `price_ms`. The limit rises from the middle watermark (utilization
+    /// threshold) at price 0 to the high watermark at [`HIGH_WATERMARK_PRICE_MS`]. Beyond that price, it is
+    /// as high as a shortage of total capacity requires.
     fn load_limit(&mut self, cluster: usize, price_ms: f64) -> f64 {
         let (watermarks, capacity) = (&self.config.watermarks, self.input.clusters()[cluster].capacity());
         let watermark = watermarks.middle()
@@ -176,9 +176,9 @@ impl LoadAuction<'_> {
         (watermark * capacity).max(fair * (1.0 + FAIR_SHARE_SLACK) * capacity + self.max_slot_demand)
     }
 
-    /// Returns the highest congestion price (a surcharge on latency cost) that a cluster's current load
-    /// justifies: 0 up to the middle watermark, then rising linearly, and infinite from the high watermark
-    /// up.
+    /// Returns the highest surcharge, in ms, that the load balancer may add to a cluster's latency cost to
+    /// push clients away, given its current utilization. It is 0 up to the midpoint of the low and high
+    /// watermarks (utilization thresholds), then rises linearly, and is infinite from the high watermark up.
     fn justified_price_ms(&self, cluster: usize) -> f64 {
         let (watermarks, capacity) = (&self.config.watermarks, self.input.clusters()[cluster].capacity());
         let utilization = self.state.load[cluster] / capacity;

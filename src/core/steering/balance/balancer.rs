@@ -125,10 +125,13 @@ impl LoadBalancer {
         summary
     }
 
-    /// Switches to a new input after a reload, keeping the learned state. `lists` and `clusters` give the old
-    /// counterpart of each new preference list and cluster, or `None` if it has none. Only clients whose
-    /// cluster is gone move, and they go to their first-choice cluster. Clients that were at their first
-    /// choice get their new list's first choice.
+    /// Carries the load balancer's state over a reload, which renumbers the cluster preference lists and
+    /// clusters in `input`. `lists` and `clusters` give the old counterpart of each new list and cluster, or
+    /// `None` if it has none.
+    ///
+    /// Demand estimates are kept. Clients that the balancer had moved away from their first choice stay at
+    /// their current cluster if it is still in their list. All other clients go to the first cluster of their
+    /// new list.
     pub(crate) fn migrate(
         &mut self,
         config: BalanceConfig,
@@ -297,10 +300,10 @@ impl LoadBalancer {
     }
 }
 
-/// Returns the position in a group of clients' cluster preference list to which plain failover sends them,
-/// without load balancing. That is the first cluster that accepts them, in order of current latency cost,
-/// starting at their first choice. Returns `None` if they did not start this balancing step at their first
-/// choice.
+/// Returns which cluster a `group` of clients would get from failover alone, without load balancing, as a
+/// position in their cluster preference list. That is the first cluster that accepts them, searching from
+/// their first choice in order of current latency cost. Returns `None` if there is none, or if an earlier
+/// balancing step had already moved them from their first choice.
 fn failover_rank(input: &BalanceInput<'_>, group: &SlotGroup) -> Option<u8> {
     let list = &input.lists()[group.list as usize];
     let is_open =

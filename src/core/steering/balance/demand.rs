@@ -67,8 +67,9 @@ enum LoadEvidence {
 }
 
 impl DemandEstimator {
-    /// Creates an estimator that has no load reports yet at `now_ms`. The clients whose first choice is a
-    /// given cluster are taken to demand the configured `assumed_utilization` of its capacity.
+    /// Creates an estimator of the load that the clients of each cluster preference list cause, which it
+    /// learns from the clusters' load reports. It has no reports yet at `now_ms`, so the clients whose first
+    /// choice is a given cluster are taken to demand the configured `assumed_utilization` of its capacity.
     pub(super) fn new(input: &BalanceInput<'_>, config: &BalanceConfig, now_ms: u64) -> DemandEstimator {
         let assumed = assumed_rates(input, config);
         let history = ReportHistory { applied_ms: now_ms, ..ReportHistory::default() };
@@ -150,9 +151,9 @@ impl DemandEstimator {
         self.report_history[cluster].since_last_report.is_some()
     }
 
-    /// Returns whether clients that `cluster` takes from preference list `list` count as overflow from a
-    /// cluster that reports its load. That is so if `cluster` accepts any of them, and the first cluster in
-    /// the list that does so has a known load.
+    /// Returns whether `cluster` would take the clients of the cluster preference list with index `list` as
+    /// overflow from a cluster that reports its load. That is so if `cluster` accepts any of these clients,
+    /// and the most preferred cluster that accepts any of them has a known load.
     fn is_overflow_target(&self, input: &BalanceInput<'_>, list: usize, cluster: usize) -> bool {
         let list = &input.lists()[list];
         let is_open = |index: &usize| input.clusters()[*index].open_slots(list.pool_kind()) != 0;

@@ -15,8 +15,9 @@ pub struct BalanceTable {
 }
 
 impl BalanceTable {
-    /// Creates a table for `list_count` preference lists in which all clients try their first-choice cluster
-    /// first.
+    /// Creates the load balancer's output table, which says which cluster each share of the clients tries
+    /// first. It has a row for each of `list_count` cluster preference lists, and all clients start at their
+    /// first choice.
     pub(super) fn new(list_count: usize) -> BalanceTable {
         BalanceTable { rows: vec![None; list_count] }
     }

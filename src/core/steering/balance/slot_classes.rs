@@ -26,8 +26,9 @@ impl SlotClasses {
         SlotClasses((0..kind_count).map(partition).collect())
     }
 
-    /// Returns one bit mask for each class of slots (64ths of the clients) that the same clusters accept.
-    /// `kind` is the index of a combination of address family, health check and answer size.
+    /// Returns a partition of the 64 client hash slots as bit masks, such that all slots in a mask are
+    /// accepted by the same clusters. Acceptance depends on the combination of address family, health check
+    /// and answer size, whose index is `kind`.
     pub(super) fn masks_for_kind(&self, kind: usize) -> &[u64] {
         self.0.get(kind).map_or(&[u64::MAX], |classes| classes)
     }

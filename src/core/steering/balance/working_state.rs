@@ -129,9 +129,11 @@ impl StepState {
         }
     }
 
-    /// Adds the `slots` (a mask of 64ths of `list`'s clients) that are placed at position `rank` in the list
-    /// to this balancing step. Splits them into groups by the masks `held` (moved too recently to move again)
-    /// and `shed` (moved away from their first choice because of load).
+    /// Registers some clients of the cluster preference `list`, whose index is `list_index`, for this load
+    /// balancing step. `slots` is a mask of their hash slots (64ths of the list's clients), and `rank` is the
+    /// position in the list of the cluster that they are sent to. They are split into groups by two more slot
+    /// masks: `held` (moved too recently to move again) and `shed` (moved away from their first choice
+    /// because of load).
     fn add_groups(
         &mut self,
         input: &BalanceInput<'_>,
@@ -218,9 +220,10 @@ impl StepState {
         self.retained_weight[cluster] - MIN_RETAINED_FRACTION * self.home_weight[cluster]
     }
 
-    /// Returns the load that one slot (a 64th) of preference list `list`'s clients puts on `cluster`. A
-    /// cluster that reports its load counts only demand that reports have confirmed. Other clusters also
-    /// count assumed demand, so they take fewer of the clients that full clusters shed.
+    /// Returns the load that one hash slot (a 64th) of the clients with the cluster preference list `list`
+    /// puts on `cluster`. For a cluster that reports its load, this is only the demand that load reports have
+    /// confirmed. For any other cluster it also includes assumed demand, so that such a cluster takes fewer
+    /// clients from overloaded ones.
     pub(super) fn slot_demand_at(&self, list: u32, cluster: usize) -> f64 {
         let (estimate, confirmed) = self.slot_demands[list as usize];
         if self.is_load_known[cluster] { confirmed } else { estimate }

@@ -69,9 +69,10 @@ pub(super) fn compute_baseline(mut residuals: RttResiduals) -> RttBaseline {
     }
 }
 
-/// Adds an RTT correction for each cluster that a carrier reaches faster or slower than other networks in the
-/// same places. `differences` are its networks' deviations from the distance-based estimate, minus their grid
-/// cells' corrections, sorted by cluster. At least `quorum` networks must have measured a cluster.
+/// Adds to `corrections` an RTT offset for each cluster that `carrier` (an ISP in one country) reaches faster
+/// or slower than other networks in the same locations. `differences` says, sorted by cluster, by how much
+/// each of its networks' RTTs deviates from the distance-based estimate as corrected for the network's map
+/// grid cell. A cluster is skipped unless at least `quorum` networks have measured it.
 fn add_carrier_corrections(
     carrier: NetworkGroup,
     differences: &[RttResidual],

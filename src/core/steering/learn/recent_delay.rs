@@ -98,9 +98,9 @@ struct DelayEstimator<'v> {
 }
 
 impl DelayEstimator<'_> {
-    /// Estimates how much slower than usual each group of networks reaches each cluster, where enough of its
-    /// networks have measured that route. `grouping` maps a network to its group: a country, grid cell or
-    /// carrier.
+    /// Estimates how much slower than usual each group of client networks reaches each cluster, where enough
+    /// of its networks have measured that route. `recent` holds how far each recent RTT sample is above its
+    /// network's minimum, and `grouping` maps a network to its group: a country, map grid cell or carrier.
     fn route_delays(
         &self,
         recent: &mut [ExcessDelay],

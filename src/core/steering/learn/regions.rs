@@ -144,8 +144,9 @@ pub(super) struct PopulatedCell<'g> {
 }
 
 impl ClientGrid {
-    /// Divides the world into a latitude and longitude grid, and counts each country's client addresses in
-    /// each cell from the GeoIP table `locations`.
+    /// Creates the map of where clients are, which determines the locations that a learned RTT table has rows
+    /// for. Divides the world into a latitude and longitude grid, and counts each country's client addresses
+    /// in each cell from the GeoIP table `locations`.
     pub(super) fn new(locations: &LocationTable) -> ClientGrid {
         let mut counts = vec![0.0; locations.locations.len()];
         for family in IpFamily::ALL {
@@ -178,8 +179,8 @@ impl ClientGrid {
     }
 }
 
-/// Summarizes a map grid cell as the centroid of its clients and their carriers. Returns `None` if the
-/// centroid is not a valid point.
+/// Summarizes the `clients` in a cell of the latitude and longitude grid as their centroid and their carriers
+/// (ASNs). Returns `None` if the centroid is not a valid point.
 fn summarize_cell<'g>((cell, clients): (&RegionCell, &'g CellClients)) -> Option<PopulatedCell<'g>> {
     // Round to 0.01 degrees (about 1 km), so that a database update does not change every row.
     let mean = |sum: f64| (sum / clients.count * 100.0).round() / 100.0;

@@ -25,12 +25,15 @@ pub(super) struct SampledSet<T> {
 }
 
 impl<T: SampledItem> SampledSet<T> {
-    /// Creates a set that retains at most `max_items` items with at most `max_keys` distinct sampling keys.
+    /// Creates an empty size-limited sample that retains at most `max_items` items with at most `max_keys`
+    /// distinct sampling keys. Items with the same key, such as one client network's RTTs, are kept or
+    /// dropped together. Whenever a limit is exceeded, half of the keys are dropped by hash.
     pub(super) fn new(max_items: usize, max_keys: usize) -> SampledSet<T> {
         SampledSet { items: Vec::new(), sorted_len: 0, halvings: 0, max_items, max_keys }
     }
 
-    /// Inserts an item, unless its key has been dropped by downsampling.
+    /// Adds `item` to this size-limited sample, unless downsampling has already discarded the items with its
+    /// sampling key. May downsample further to stay within the limits.
     pub(super) fn insert(&mut self, item: T) {
         if is_sampled(item.sampling_key(), self.halvings) {
             self.items.push(item);
@@ -40,14 +43,16 @@ impl<T: SampledItem> SampledSet<T> {
         }
     }
 
-    /// Returns the items in ascending order, and the sampling interval: one in that many keys was retained.
+    /// Ends the sampling. Returns the retained items in ascending order, and the downsampling factor `n`: one
+    /// in `n` sampling keys was retained, with its items.
     pub(super) fn finish(mut self) -> (Vec<T>, u64) {
         self.compact();
         self.items.shrink_to_fit();
         (self.items, 1 << self.halvings)
     }
 
-    /// Sorts and deduplicates the items, then halves the sampling rate until the limits are met.
+    /// Shrinks this sample to its size limits: sorts the items, drops redundant ones, and then repeatedly
+    /// discards the items of half of the sampling keys, chosen by hash, until it fits.
     fn compact(&mut self) {
         self.items.sort_unstable();
         self.items.dedup_by(|greater, less| less.supersedes(greater));

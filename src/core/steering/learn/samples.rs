@@ -60,13 +60,15 @@ pub(super) struct RouteKey {
 }
 
 impl RouteKey {
-    /// Packs a network and a cluster into one key, with the network in the high bits.
+    /// Packs a client network (a /24 or /48) and a cluster into the key that identifies RTT samples between
+    /// the two, with the network in the high bits.
     fn new(network: SampleNetwork, cluster: ClusterId) -> RouteKey {
         let key = network.0 << CLUSTER_BITS | u64::from(cluster.0);
         RouteKey { high: (key >> 32) as u32, low: key as u32 }
     }
 
-    /// Joins the two halves into the packed key, whose low `CLUSTER_BITS` bits are the cluster.
+    /// Returns this pair of a client network and a cluster as one integer: the cluster ID in the low
+    /// `CLUSTER_BITS` bits and the network above them.
     fn to_u64(self) -> u64 {
         u64::from(self.high) << 32 | u64::from(self.low)
     }

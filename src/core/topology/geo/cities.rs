@@ -71,7 +71,7 @@ impl DataCenterCity {
     }
 }
 
-/// Iterates over the main cities. [`places::known_cities`] has a few more.
+/// Iterates over the built-in table of the main data center cities. [`places::known_cities`] has a few more.
 pub fn all_cities() -> impl Iterator<Item = &'static DataCenterCity> {
     HUBS.iter().chain(OTHER_CITIES)
 }

@@ -24,7 +24,8 @@ const POINT: u8 = 8;
 const ASN: u8 = 16;
 
 impl LocationTable {
-    /// Encodes the table for [`decode`](LocationTable::decode).
+    /// Serializes this address-to-location table to the binary format that [`decode`](LocationTable::decode)
+    /// reads.
     pub fn encode(&self) -> Vec<u8> {
         let (mut writer, mut encoded) = (BinaryWriter::default(), BinaryWriter::default());
         self.locations.iter().for_each(|location| encode_location(location, &mut encoded));

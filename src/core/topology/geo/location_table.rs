@@ -150,7 +150,8 @@ fn upper_half(address: u128) -> u64 {
 /// Merges two locations field by field, preferring `upper`. Geographic fields of `lower` that conflict with
 /// `upper` are ignored, so one source's country is never paired with another's coordinates.
 pub(super) fn merge_locations(upper: GeoLocation, lower: GeoLocation) -> GeoLocation {
-    /// Returns whether the values are equal or at least one is unknown.
+    /// Returns whether two values of a location field, such as the country, do not contradict each other:
+    /// they are equal, or at least one is unknown.
     fn is_compatible<T: PartialEq>(a: Option<T>, b: Option<T>) -> bool {
         a.is_none() || b.is_none() || a == b
     }

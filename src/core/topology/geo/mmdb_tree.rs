@@ -276,8 +276,9 @@ impl<'t> TreeWalker<'t> {
         Ok(())
     }
 
-    /// Walks the subtree at `node` of an IPv6 /64 that the database divides into smaller networks, and stores
-    /// each part's record and size. `key` is the upper 64 bits of its addresses.
+    /// Walks the .mmdb search tree below `node`, which covers an IPv6 /64 that the database divides into
+    /// smaller networks, and stores each network's data record and size. `key` is the upper 64 bits of the
+    /// /64's addresses.
     fn walk_split_unit(&mut self, node: u32, key: u64) -> Result<(), SearchTreeError> {
         let mut parts: Vec<(TreeLeaf, u128)> = Vec::new();
         // Record, lower 64 bits of the address, and number of remaining bits.

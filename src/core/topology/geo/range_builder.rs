@@ -16,7 +16,8 @@ pub(super) struct RangeBuilder<A> {
 }
 
 impl RangeBuilder<u32> {
-    /// Creates an empty builder for IPv4, whose keys are entire addresses.
+    /// Creates an empty builder of the sorted IPv4 address ranges of an address-to-location table. Each
+    /// range's start is stored as an entire 32-bit address.
     pub(super) fn new_v4() -> RangeBuilder<u32> {
         RangeBuilder {
             ranges: Vec::new(),
@@ -29,7 +30,8 @@ impl RangeBuilder<u32> {
 }
 
 impl RangeBuilder<u64> {
-    /// Creates an empty builder for IPv6, whose keys are the upper 64 bits of an address.
+    /// Creates an empty builder of the sorted IPv6 address ranges of an address-to-location table. Each
+    /// range's start is stored as the upper 64 bits of its address.
     pub(super) fn new_v6() -> RangeBuilder<u64> {
         RangeBuilder {
             ranges: Vec::new(),

@@ -35,8 +35,8 @@ pub(super) fn find_names(code: &str) -> impl Iterator<Item = &'static str> {
     TABLE.iter().find(|row| row.code == code).into_iter().flat_map(|row| row.names.split(';'))
 }
 
-/// Returns the population-weighted mean point of a country's subdivisions, or `None` if the table does not
-/// cover the country.
+/// Returns the population-weighted mean coordinates of a country's subdivisions (states or provinces), or
+/// `None` if the built-in table of subdivisions does not cover the country.
 pub(super) fn population_center(country: Country) -> Option<GeoPoint> {
     let rows = || country_rows(country);
     let population: f64 = rows().map(|row| row.population).sum();
@@ -64,7 +64,8 @@ impl SubdivisionNames {
         SubdivisionNames { by_name: named.collect() }
     }
 
-    /// Returns the subdivision of `country` with this name.
+    /// Looks up a subdivision (state or province) of `country` by `name`, ignoring case and accents. Tries
+    /// the full name first, and then the name without generic words such as `Oblast`.
     pub(super) fn find(&self, country: Country, name: &str) -> Option<Subdivision> {
         if name.is_empty() || !COVERED_COUNTRIES.contains(&country.code()) {
             return None;

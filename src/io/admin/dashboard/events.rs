@@ -107,8 +107,9 @@ fn event_time_ms(event: &Value) -> u64 {
     parse_rfc3339(json_str(&event["at"])).map(saturating_millis).or(event["id"].as_u64()).unwrap_or(0)
 }
 
-/// Converts an event from `/events` to the form that events from the history have. The message of an
-/// operator's override includes who set it and why.
+/// Converts a server event in the JSON form of `GET /events` to an entry for the dashboard's event list, the
+/// form that events from the on-disk history also have. The message of an operator's override includes who
+/// set it and why.
 fn parse_event(event: &Value) -> ActivityEvent {
     let text = |key: &str| json_str(&event[key]).to_owned();
     // Non-breaking spaces around an arrow.

@@ -41,7 +41,8 @@ pub struct RecordedData {
 }
 
 impl Default for RecordedData {
-    /// Returns the data of a server that has recorded nothing.
+    /// Returns empty time series and an empty event history for the dashboard, as for a server that has
+    /// recorded nothing.
     fn default() -> RecordedData {
         let series = SeriesView::new(&SeriesStore::default(), &SeriesRequest::default(), Duration::ZERO);
         RecordedData { series, activity: Ok(Arc::default()) }

@@ -58,8 +58,8 @@ pub(super) struct HealthBadge {
 }
 
 impl HealthBadge {
-    /// Returns the badge for a health state. If the state is `up` but `utilization` exceeds the capacity, the
-    /// badge says so instead.
+    /// Creates the dashboard's health indicator (icon and label) for a cluster or node in `state`. If the
+    /// state is `up` but `utilization` exceeds the capacity, it shows an overload instead.
     pub(super) fn new(state: DisplayState, utilization: Option<ClusterUtilization>) -> HealthBadge {
         let overload_label = match utilization.filter(|utilization| utilization.is_overloaded()) {
             Some(ClusterUtilization::Reported(_)) => Some("overloaded"),

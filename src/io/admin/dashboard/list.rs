@@ -40,8 +40,8 @@ pub(super) fn matches_state(params: &DashboardParams, category: HealthCategory) 
     }
 }
 
-/// Renders a labeled search field for the query parameter `key`. With JavaScript, it searches while the user
-/// types.
+/// Renders a labeled dashboard search field for the query parameter `key`, with `hint` as its placeholder
+/// text. With JavaScript, it searches while the user types.
 pub(super) fn render_search_field(params: &DashboardParams, key: &str, label: &str, hint: &str) -> Markup {
     html! {
         label.search { (label) input type="search" name=(key) value=(params.get(key)) placeholder=(hint) autocomplete="off" spellcheck="false"; }
@@ -141,8 +141,8 @@ pub(super) struct OptionalColumn {
 }
 
 impl OptionalColumn {
-    /// Creates a table column with the heading `title` from the content of its cells, which get the CSS class
-    /// `class`.
+    /// Creates a dashboard table column that is omitted if all of its `cells` are empty. `title` is its
+    /// heading, and `class` is the CSS class of its cells.
     pub(super) fn new(title: &'static str, class: &'static str, cells: impl Iterator<Item = Markup>) -> Self {
         let mut cells: Vec<Markup> = cells.collect();
         if cells.iter().all(|cell| cell.0.is_empty()) {

@@ -131,8 +131,8 @@ struct MapMarker<'m> {
 }
 
 impl MapMarker<'_> {
-    /// Returns the radius of a cluster's marker on the dashboard's world map. A cluster that is down has a
-    /// different radius.
+    /// Returns the radius of a cluster's marker on the dashboard's world map, in SVG units. A cluster that is
+    /// down has a larger one.
     fn radius(&self) -> f64 {
         if self.icon == "down" { DOWN_MARKER_RADIUS } else { MARKER_RADIUS }
     }

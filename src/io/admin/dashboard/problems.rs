@@ -109,7 +109,8 @@ fn render_client_impact(map: &CoverageMap, confirm_healthy: bool) -> Markup {
     }
 }
 
-/// Returns the HTML ID of an alert's entry, which `page.js` uses to find it after a refresh.
+/// Returns the HTML ID of the dashboard entry for `problem`, made of its alert name and label values.
+/// `page.js` uses it to find the entry after a refresh.
 fn element_id(problem: &ActiveProblem) -> String {
     std::iter::once(&*problem.alert)
         .chain(problem.labels.values().map(|value| &**value))

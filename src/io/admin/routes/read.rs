@@ -177,8 +177,9 @@ async fn get_drill(
         .map_err(|error| ApiError::new(StatusCode::NOT_FOUND, error.message))
 }
 
-/// Handles `GET /live-state`: returns the node health, overrides and inventory nodes that answers are based
-/// on.
+/// Handles `GET /live-state`: returns as JSON the run-time state that DNS answers are based on: node health,
+/// operator overrides, and the nodes from service discovery. `permits` limits how many of these requests run
+/// concurrently.
 async fn get_live_state(
     _: ReadAccess,
     State(backend): State<SharedBackend>,

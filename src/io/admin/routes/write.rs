@@ -143,8 +143,9 @@ fn parse_override_with_reason(params: &mut Value) -> Result<ChangeRequest, Malfo
     parse_override(params)
 }
 
-/// Parses the query of a DELETE request that clears an override. Rewrites `params` to the equivalent POST
-/// body, from which lost overrides can be replayed.
+/// Parses the query of a DELETE request that clears an operator's override (drain, down or up) of nodes.
+/// Rewrites `params` to the equivalent POST body, so that the logged request can be replayed if the saved
+/// overrides are lost.
 fn parse_clear_override(params: &mut Value) -> Result<ChangeRequest, MalformedRequest> {
     let ClearOverrideRequest { target, here, who, why } = deserialize(params, "override", Some("override"))?;
     *params = json!({ "target": target, "verdict": "clear", "why": why, "who": who, "here": here });

@@ -53,7 +53,8 @@ fn profile_fqdn(profile: &TerraformResource) -> Option<String> {
 }
 
 impl<'s> TrafficManagers<'s> {
-    /// Indexes the Traffic Manager profiles in `state` by domain name, and their endpoints by profile.
+    /// Creates the converter that turns the Azure Traffic Manager profiles in the Terraform `state` into
+    /// steered names. Indexes the profiles by domain name, and their endpoints by profile.
     pub(in crate::import::terraform) fn new(state: &'s TerraformState) -> TrafficManagers<'s> {
         let by_name = state
             .managed_resources(&PROFILE_TYPES)

@@ -236,8 +236,9 @@ impl ChangeReport {
     }
 }
 
-/// Fills in the share of queries that each client move affects, from `answer_counts`, a running server's
-/// number of answers per cluster. Assumes that a cluster's queries are spread evenly over its clients.
+/// Fills in the share of queries affected by each of `moves`, the clients that a configuration change sends
+/// to another cluster. `answer_counts` is a running server's number of answers per cluster under the old
+/// configuration, `before`. Assumes that a cluster's queries are spread evenly over its clients.
 fn add_query_shares(
     moves: &mut [ServiceMoves],
     before: &DiffSide<'_>,

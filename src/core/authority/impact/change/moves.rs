@@ -24,7 +24,7 @@ use crate::topology::geo::location_table::{LocationRange, LocationTable};
 const ORIGINS_MAX: usize = 5;
 
 /// Computes which clients a configuration change moves to another cluster, for all services that exist both
-/// `before` and `after` it. Services with the same answers are grouped.
+/// `before` and `after` it. Services that give each client the same clusters share one entry.
 pub(super) fn compute_moves(before: &DiffSide<'_>, after: &DiffSide<'_>) -> Vec<ServiceMoves> {
     let ranges = IpFamily::ALL.map(|family| located_ranges(family, after.locations));
     let totals = IpFamily::ALL.map(|family| count_clients_in_ranges(family, &ranges[family as usize]));
@@ -181,8 +181,9 @@ struct DiffAssigner<'s> {
 }
 
 impl<'s> DiffAssigner<'s> {
-    /// Creates an assigner for comparing the old and new configurations in `sides`. Numbers their clusters by
-    /// name, so that a cluster has the same index in both plans.
+    /// Creates a simulator of which clusters clients get under the old and new configurations in `sides`, to
+    /// find the clients that a configuration change moves. Numbers the clusters by name, so that a cluster
+    /// has the same index in both configurations.
     fn new(sides: [&'s DiffSide<'s>; 2]) -> DiffAssigner<'s> {
         let mut keys: Vec<Arc<str>> = Vec::new();
         let key_indexes = sides.map(|side| {
@@ -420,8 +421,12 @@ fn for_each_location_range<A: Copy>(
     }
 }
 
-/// Builds the report of how a configuration change moves a service group's clients, from `flows`, the moved
-/// clients by old and new cluster. The caller fills in the service names.
+/// Builds the report of how a configuration change moves the clients of identically steered services, from
+/// `flows`, the moved clients by old and new cluster. The caller fills in the service names.
+///
+/// `route` is one of those services in the new configuration, `after`. `path_costs` gives client-to-cluster
+/// latencies under the old and new configurations, and `has_clients` says whether IPv4 and IPv6 have known
+/// clients.
 fn summarize_flows(
     flows: BTreeMap<(KeyedAssignment, KeyedAssignment), DiffFlow>,
     path_costs: &mut [PathCosts<'_>; 2],
@@ -498,8 +503,9 @@ fn summarize_flows(
     }
 }
 
-/// Returns the countries or ASes that contribute the most clients to a move between clusters (`flow`),
-/// largest first. `name` maps a location ID to its country or AS.
+/// Returns the countries or autonomous systems that contribute the most clients to a move between clusters
+/// (`flow`), largest first. `name` maps a location ID to its country or AS. `has_clients` says whether IPv4
+/// and IPv6 have known clients; a family without any is ignored.
 fn top_origins(
     flow: &DiffFlow,
     has_clients: [bool; 2],

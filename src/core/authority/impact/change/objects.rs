@@ -91,7 +91,8 @@ fn find_stale_serials(before: &DiffSide<'_>, after: &DiffSide<'_>) -> Vec<String
     messages.collect()
 }
 
-/// Returns the services whose settings changed, by name. Excludes HTTPS, SVCB and SRV.
+/// Returns the services (steered DNS names) whose settings differ between the configurations `before` and
+/// `after`, by name. Excludes their HTTPS, SVCB and SRV records.
 pub(super) fn diff_services(before: &DiffSide<'_>, after: &DiffSide<'_>) -> Vec<ObjectChange> {
     let [old, new] = [before, after].map(|side| describe_services(&side.snapshot.plan));
     diff_details(&old, &new, String::clone)
@@ -129,8 +130,8 @@ fn describe_services(plan: &Plan) -> BTreeMap<String, Vec<String>> {
     details.collect()
 }
 
-/// Returns the zones, services and service record types that are no longer answered. A service that a static
-/// record replaces does not count.
+/// Returns descriptions of the zones, services and service record types that the configuration `before`
+/// answers but `after` does not. A service that a static record replaces does not count.
 pub(super) fn find_unanswered(before: &DiffSide<'_>, after: &DiffSide<'_>) -> Vec<String> {
     let is_served = |name: &Name| after.zones.iter().any(|(origin, _)| name.is_within(origin));
     let zones = before.zones.iter().map(|(origin, _)| origin).filter(|origin| !is_served(origin));
@@ -176,7 +177,8 @@ pub(super) fn find_unanswered(before: &DiffSide<'_>, after: &DiffSide<'_>) -> Ve
     unanswered
 }
 
-/// Returns the changed clusters and nodes, by key.
+/// Returns the clusters and nodes that were added, removed or modified between the configurations `before`
+/// and `after`, ordered by name.
 pub(super) fn diff_clusters(before: &DiffSide<'_>, after: &DiffSide<'_>) -> Vec<ObjectChange> {
     let [old, new] = [before, after].map(|side| describe_clusters(&side.snapshot.plan.inventory));
     diff_details(&old, &new, String::clone)
@@ -237,7 +239,8 @@ fn describe_clusters(inventory: &Inventory) -> BTreeMap<String, Vec<String>> {
     all.collect()
 }
 
-/// Returns the zones whose `[dynamic]` settings changed.
+/// Returns the zones whose DNS UPDATE permissions (`[dynamic]`) differ between the configurations `before`
+/// and `after`.
 pub(super) fn diff_dynamic_settings(before: &DiffSide<'_>, after: &DiffSide<'_>) -> Vec<ObjectChange> {
     let details =
         |zone: &ServedZone| Some((zone.origin.to_string(), zone.dynamic.as_ref()?.describe_permissions()));

@@ -18,7 +18,8 @@ const LISTED_MAX: usize = 40;
 const ORIGIN_SHARE_MIN: f64 = 0.005;
 
 impl ChangeReport {
-    /// Returns a one-line summary of the effect on clients.
+    /// Returns a one-line summary of a configuration change: names no longer served, clients that move or
+    /// lose their answer, and the numbers of changed objects.
     pub fn summary(&self) -> String {
         let mut parts = Vec::new();
         if !self.gone.is_empty() {
@@ -116,8 +117,8 @@ impl ChangeReport {
         out
     }
 
-    /// Formats the report for a pull request. Text from the configuration is either escaped or follows a `+`
-    /// or `-` in a code block, so it cannot close the block.
+    /// Formats this report of a configuration change as Markdown for a pull request. Text from the
+    /// configuration is either escaped or follows a `+` or `-` in a code block, so it cannot close the block.
     pub fn format_markdown(&self) -> String {
         let mut out = format!("### {}\n", escape_sentence(&self.summary()));
         if !self.broken.is_empty() {
@@ -180,7 +181,8 @@ impl ChangeReport {
         out
     }
 
-    /// Returns the nonempty lists of changed objects, each with its title.
+    /// Returns the nonempty lists of objects that the configuration change affects, each with its title in
+    /// the report: records, services, clusters and nodes, or DNSSEC.
     fn change_sections(&self) -> impl Iterator<Item = (&'static str, &[ObjectChange])> {
         let all = [
             ("records", &self.records),

@@ -121,7 +121,8 @@ fn count_names(mut wire: &[u8]) -> Option<usize> {
     Some(count)
 }
 
-/// Returns the length of the IPSECKEY gateway or AMTRELAY relay at the start of `wire`.
+/// Returns the length of the IPSECKEY gateway or AMTRELAY relay at the start of `wire`. `gateway_type` is 0
+/// (none), 1 (IPv4), 2 (IPv6) or 3 (a name). Returns `None` for other types or an invalid name.
 fn gateway_len(gateway_type: u8, wire: &[u8]) -> Option<usize> {
     match gateway_type {
         0 => Some(0),

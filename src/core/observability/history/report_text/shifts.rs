@@ -109,7 +109,8 @@ impl ReportSectionBuilder<'_> {
 
     /// Builds the incident report's table rows for `shifts`, the periods in which clients did not get healthy
     /// nodes of their preferred cluster, in time order. Shifts share a row if they differ only in their
-    /// services, repeat within a minute, belong to one slow start, or are brief.
+    /// services, repeat within a minute, belong to one slow start, or are brief. `format_reason` supplies the
+    /// "Reason" column.
     fn traffic_shift_rows(&self, shifts: &[&TrafficShift], format_reason: ReasonFormatter) -> Vec<ReportRow> {
         let mut similar: BTreeMap<_, Vec<Vec<&TrafficShift>>> = BTreeMap::new();
         for shift in shifts {
@@ -134,8 +135,10 @@ impl ReportSectionBuilder<'_> {
         rows.iter().map(|group| self.traffic_shift_row(group, format_reason)).collect()
     }
 
-    /// Builds one table row for a non-empty `group` of shifts that starts with the earliest. The duration,
-    /// shares, countries and latency all describe the group's clients within the report's period.
+    /// Builds one row of the incident report's rerouting table for a `group` of traffic shifts (periods in
+    /// which clients did not get healthy nodes of their preferred cluster), which must be non-empty and start
+    /// with the earliest. `format_reason` supplies the "Reason" column. The duration, shares of traffic,
+    /// countries and latency all describe the group's clients within the report's period.
     fn traffic_shift_row(&self, group: &[&TrafficShift], format_reason: ReasonFormatter) -> ReportRow {
         let keys = || group.iter().map(|shift| &shift.key);
         let phases: Vec<_> = group.iter().map(|shift| shift.as_phased()).collect();

@@ -43,7 +43,8 @@ pub enum PlaceMatch {
 }
 
 impl PlaceMatch {
-    /// Returns the city if it can be used without asking the operator.
+    /// Returns the city that a location name was matched to, or `None` if the name is ambiguous or unknown,
+    /// so that the operator must be asked.
     pub fn city(&self) -> Option<&'static DataCenterCity> {
         match *self {
             PlaceMatch::Found(city) | PlaceMatch::Assumed { city, .. } => Some(city),

@@ -49,7 +49,8 @@ pub(crate) struct ActionResult {
 }
 
 impl ActionForm {
-    /// Creates an empty form that confirms `action` for the nodes that `target` selects.
+    /// Creates the dashboard form, with empty fields, in which an operator confirms `action` (drain, or clear
+    /// the override) for the nodes that `target` selects.
     pub(crate) fn new(action: OverrideAction, target: String) -> ActionForm {
         ActionForm { action, target, reason: String::new(), duration: String::new(), is_confirmed: false }
     }

@@ -33,7 +33,8 @@ pub(super) struct TimeTick {
 }
 
 impl TimeAxis {
-    /// Returns the time axis of the time series in `view`.
+    /// Creates a dashboard graph's horizontal axis with the start time, interval length and number of
+    /// intervals of the time series in `view`.
     pub(super) fn from_view(view: &SeriesView) -> TimeAxis {
         let (range, start_secs) = (view.range, view.start_unix_s);
         TimeAxis { range, start_secs, step_secs: view.step_s as i64, steps: range.point_count() }

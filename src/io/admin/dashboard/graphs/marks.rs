@@ -34,7 +34,8 @@ impl ChangeMarkKind {
         }
     }
 
-    /// Returns the name of this kind of mark in the legend and in CSS classes.
+    /// Returns `start`, `reload` or `override`, the name of this kind of event marker in the legend and CSS
+    /// classes of the dashboard's graphs.
     fn name(self) -> &'static str {
         ["start", "reload", "override"][self as usize]
     }
@@ -137,7 +138,8 @@ pub(super) fn render_strip_ticks(
     }
 }
 
-/// Renders the list items that explain the marks for reloads, overrides and server starts.
+/// Renders the legend entries, as HTML list items, for the symbols that mark configuration reloads, operator
+/// overrides and server starts on the dashboard's graphs.
 pub(super) fn render_mark_legend() -> Markup {
     html! {
         @for kind in [ChangeMarkKind::Reload, ChangeMarkKind::Override, ChangeMarkKind::Start] {

@@ -102,7 +102,8 @@ fn new_chart(id: &'static str, title: &'static str, layers: Vec<ChartLayer>) -> 
     ChartSpec { id, title, quantity: ChartQuantity::Continuous, layers }
 }
 
-/// Returns one time series of a graph, without a link. `color` is a list of CSS classes.
+/// Creates one time series of a dashboard graph from `values`, one for each time interval (`None` is a gap).
+/// Its legend entry `label` has no hyperlink. `color` is a list of CSS classes.
 fn new_layer<T: Copy + Into<f64>>(
     label: &str,
     color: &str,

@@ -33,7 +33,8 @@ enum StripState {
 }
 
 impl StripState {
-    /// Returns how a timeline shows a cluster's recorded state. `None` means that nothing was recorded.
+    /// Converts a cluster's recorded health to the coarser state that its dashboard timeline shows, such as
+    /// up, degraded or down. `None` means that nothing was recorded.
     fn from_cluster_state(state: Option<DisplayState>) -> StripState {
         match state.unwrap_or_default() {
             DisplayState::Unknown | DisplayState::Unused | DisplayState::Starting => StripState::NoData,
