@@ -97,11 +97,13 @@ fn import_in_memory(source: ImportFormat, files: &[(&str, &str)]) -> Result<Impo
     } else {
         &inputs[..1]
     };
-    // gdnsd finds its zones by listing a directory.
+    // gdnsd finds its zones and `admin_state` by listing directories.
     let list_dir = |directory: &Path| -> std::io::Result<Vec<String>> {
-        let is_listed = source == ImportFormat::Gdnsd && directory.ends_with("zones");
-        let zones = files.iter().filter_map(|(name, _)| name.strip_prefix("zones/"));
-        Ok(zones.filter(|_| is_listed).map(String::from).collect())
+        let prefix = if directory.ends_with("zones") { "zones/" } else { "" };
+        let names = files.iter().filter_map(|(name, _)| name.strip_prefix(prefix));
+        let is_listed =
+            |name: &&str| source == ImportFormat::Gdnsd && (!prefix.is_empty() || *name == "admin_state");
+        Ok(names.filter(is_listed).map(String::from).collect())
     };
     import_config(
         source,
