@@ -68,6 +68,9 @@ fn every_reader_reports_one_error_with_the_fix() {
             let (_, output) = dir.write_file(file, bytes).load_diagnostics();
             let errors: Vec<&str> = output.lines().filter(|line| line.contains("error: ")).collect();
             assert!(matches!(errors[..], [error] if error.contains(advice)), "{file}, {advice}: {output}");
+            if file.ends_with(".toml") || file.ends_with(".zone") {
+                assert!(errors[0].contains(":1:1: error: "), "the error has no position: {output}");
+            }
         }
     }
 }

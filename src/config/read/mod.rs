@@ -409,8 +409,7 @@ impl ConfigReader<'_> {
                 Some(source)
             }
             Err(message) => {
-                let path = format_value(&path.to_string_lossy());
-                self.diagnostics.push(Diagnostic::global_error(format!("`{path}` {message}")));
+                self.diagnostics.push(wrong_kind_error(path, message));
                 None
             }
         }
@@ -476,8 +475,7 @@ impl ConfigReader<'_> {
     /// Reports an error that the file at `path` is not the expected input but a `kind` such as an archive, an
     /// HTML page or a Git LFS pointer, and says how to get the expected file.
     fn report_wrong_kind(&mut self, path: &Path, kind: FileKind) {
-        let message = format!("`{}` {}", format_value(&path.to_string_lossy()), kind.error_message());
-        self.diagnostics.push(Diagnostic::global_error(message));
+        self.diagnostics.push(wrong_kind_error(path, kind.error_message()));
     }
 
     /// Reports an error about a whole file, without a span.
@@ -494,6 +492,15 @@ enum OptionalFile {
     /// The file exists but cannot be read, which has been reported. Definitions that it may contain are not
     /// reported as missing.
     Unreadable,
+}
+
+/// Returns the error for a zone or TOML file at `path` that is really another kind of file. `problem` follows
+/// the path in the message. The error is located at the start of the file, so that editors and CI can show it
+/// there, but quotes none of the contents, which may be binary or secret.
+fn wrong_kind_error(path: &Path, problem: &str) -> Diagnostic {
+    let path = path.to_string_lossy();
+    let source = Arc::new(SourceFile { path: path.as_ref().into(), text: String::new() });
+    Diagnostic::error(SourceSpan { source, range: 0..0 }, format!("`{}` {problem}", format_value(&path)))
 }
 
 /// Returns the error for the file at `path`, whose contents `bytes` are unusable. It says what the file really
