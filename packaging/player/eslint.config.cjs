@@ -1,4 +1,5 @@
-// Lints the player script and its tests. `./check` runs ESLint from the repository's root, with target/peers in NODE_PATH.
+// Lints the player script, the dashboard's scripts and their tests. `./check` runs ESLint from the repository's root, with target/peers in
+// NODE_PATH.
 "use strict";
 const js = require("@eslint/js");
 const globals = require("globals");
@@ -12,4 +13,15 @@ module.exports = [
   },
   // The tests run in Node.js, and send some of their functions to the browser.
   { files: ["tests/peers/*.js"], languageOptions: { sourceType: "commonjs", globals: { ...globals.node, ...globals.browser } } },
+  // page.js defines the global `dashboard` for the other scripts.
+  {
+    files: ["src/io/admin/dashboard/*.js"],
+    languageOptions: { sourceType: "script", globals: globals.browser },
+    rules: { "no-unused-vars": ["error", { vars: "local" }] },
+  },
+  {
+    files: ["src/io/admin/dashboard/*.js", "tests/peers/dashboard*.js"],
+    ignores: ["**/page.js"],
+    languageOptions: { globals: { dashboard: "readonly" } },
+  },
 ];
