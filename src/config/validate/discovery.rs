@@ -15,11 +15,11 @@ use steerdns_core::steering::svcb_srv::BindingRecords;
 use steerdns_core::topology::cluster::{Cluster, Inventory, IpFamily, Node, NodeAddress, NodeOrigin};
 use steerdns_core::topology::discovery::{DiscoverySource, NodeDiscovery};
 
-/// The key of the first node that stands in for an inventory's nodes.
+/// The key of the first placeholder node of a cluster that has an inventory.
 const PLACEHOLDER_NODE_KEY: &str = "inventory";
 
 /// Completes each of the `clusters` that fetches its node list from an external inventory: adds the bearer
-/// token and root certificates for fetching it, and made-up nodes that stand in for the list until runtime.
+/// token and root certificates for fetching it, and placeholder nodes that the server replaces at runtime.
 pub(super) fn complete_inventories(
     config: &ParsedConfig,
     clusters: &mut Inventory,

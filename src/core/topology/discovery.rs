@@ -53,17 +53,21 @@ pub struct DiscoveryEndpoint {
     pub roots: Option<Arc<[u8]>>,
 }
 
+/// Returns whether a machine can have `address`. Multicast, broadcast, unspecified and IPv4-mapped addresses
+/// and 0.0.0.0/8 are excluded.
+pub(crate) fn is_host_address(address: IpAddr) -> bool {
+    let is_unassignable = match address {
+        IpAddr::V4(v4) => v4.octets()[0] == 0 || v4.is_broadcast(),
+        IpAddr::V6(v6) => v6.is_unspecified() || v6.to_ipv4_mapped().is_some(),
+    };
+    !is_unassignable && !address.is_multicast()
+}
+
 impl NodeDiscovery {
     /// Returns whether service discovery (an external inventory) may supply `address` for a node: it must be
     /// in the configured `networks` and be a valid host address.
     pub fn is_address_allowed(&self, address: IpAddr) -> bool {
-        let is_unassignable = match address {
-            IpAddr::V4(v4) => v4.octets()[0] == 0 || v4.is_broadcast(),
-            IpAddr::V6(v6) => v6.is_unspecified() || v6.to_ipv4_mapped().is_some(),
-        };
-        !is_unassignable
-            && !address.is_multicast()
-            && self.networks.iter().any(|network| network.contains(address))
+        is_host_address(address) && self.networks.iter().any(|network| network.contains(address))
     }
 }
 

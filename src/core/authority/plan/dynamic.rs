@@ -16,6 +16,7 @@ use crate::dns::zone::record::{Record, rtype};
 use crate::dns::zone::tree::RouteId;
 use crate::steering::service::Ipv6Mode;
 use crate::topology::cluster::{ClusterId, IpFamily};
+use crate::topology::discovery::is_host_address;
 use crate::topology::geo::location::Prefix;
 
 /// The `[dynamic]` table of a zone.
@@ -164,13 +165,7 @@ impl DynamicZoneConfig {
     /// Returns whether a cluster may register `address` by DNS UPDATE: it is in the zone's `networks` and is
     /// a valid host address.
     pub(crate) fn is_address_allowed(&self, address: IpAddr) -> bool {
-        let is_unassignable = match address {
-            IpAddr::V4(v4) => v4.octets()[0] == 0 || v4.is_broadcast(),
-            IpAddr::V6(v6) => v6.is_unspecified() || v6.to_ipv4_mapped().is_some(),
-        };
-        !is_unassignable
-            && !address.is_multicast()
-            && self.networks.iter().any(|network| network.contains(address))
+        is_host_address(address) && self.networks.iter().any(|network| network.contains(address))
     }
 }
 

@@ -60,7 +60,7 @@ pub(super) fn render_fleet(fleet: &FleetStatus) -> Markup {
 }
 
 /// Returns a phrase for each way in which another nameserver of the fleet differs from `local`, the one that
-/// serves the dashboard. State that the other has not reported is no difference.
+/// serves the dashboard. State that the other nameserver has not reported is ignored.
 fn list_differences(server: &NameserverStatus, local: &NameserverStatus, fleet: &FleetStatus) -> Vec<String> {
     let mut differences = Vec::new();
     if server.lacks > 0 {

@@ -168,7 +168,7 @@ pub(super) fn build_service(
         }
     }
     let ttl_secs = balancer.get_number("ttl").filter(|ttl_secs| *ttl_secs > 0).unwrap_or(30);
-    // steerdns has no data centers whose location could stand in for the client's.
+    // steerdns has no data centers whose location could replace the client's.
     nested_blocks(balancer, "location_strategy").iter().for_each(|strategy| consume_attrs(strategy, "mode"));
     let ecs = nested_blocks(balancer, "location_strategy")
         .iter()
