@@ -273,7 +273,7 @@ struct QueryRunner<'q> {
 
 impl<'q> QueryRunner<'q> {
     fn new(queries: &'q [Vec<u8>]) -> QueryRunner<'q> {
-        QueryRunner { queries, worker: Worker::new(1, 7), next_index: 0, buf: Box::new([0; 1280]) }
+        QueryRunner { queries, worker: Worker::new(7), next_index: 0, buf: Box::new([0; 1280]) }
     }
 
     /// Copies the next query into the buffer and returns its length.

@@ -210,7 +210,7 @@ impl<'w> QueryRunner<'w> {
     /// Creates a runner for one case. For a signed case, also fills the signature cache.
     pub fn new(fixture: &'w BenchFixture, case: QueryCase) -> QueryRunner<'w> {
         let (query, subnet_offset) = build_query(case);
-        let worker = Worker { may_sign: true, ..Worker::new(1, 7) };
+        let worker = Worker { may_sign: true, ..Worker::new(7) };
         let snapshot = match case {
             QueryCase { split_fleet: true, .. } => &fixture.split_fleet,
             QueryCase { signed: true, .. } => &fixture.signed,

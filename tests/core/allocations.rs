@@ -131,7 +131,7 @@ fn answers_to_uncommon_queries_allocate_nothing() {
             &packet_server::encode_opt(1232, 0, 0, &[]),
         ),
     ];
-    let mut worker = Worker::new(1, 7);
+    let mut worker = Worker::new(7);
     let mut buf = vec![0; 4096];
     let peer = TestQuery::new(".", "A").peer;
     for (packet, index) in packets.iter().zip(0..) {

@@ -21,7 +21,7 @@ fn config_with(tables: &str) -> MemoryFiles {
 /// Starts a server with a rate limiter, whose queries come through a load balancer.
 fn start_proxied(files: &MemoryFiles) -> PacketServer {
     let mut server = PacketServer::from_config(files);
-    *server.worker_mut() = Worker::new(1, 7);
+    *server.worker_mut() = Worker::new(7);
     server.transport = Transport::ProxiedUdp;
     server
 }

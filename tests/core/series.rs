@@ -111,7 +111,7 @@ impl SampledServer {
 
     /// Runs for `seconds` with `traffic`, the queries per second of each client, and counts the real answers.
     fn run(&mut self, seconds: u64, traffic: &[(&str, u64)]) {
-        let mut worker = Worker::new(1, 1);
+        let mut worker = Worker::new(1);
         for _ in 0..seconds {
             for (client, count) in traffic {
                 let query = TestQuery::new("play.live.example.com.", "A").with_subnet(client);

@@ -18,8 +18,8 @@ use crate::support::stall_detector::StallDetector;
 const NETWORKS: usize = 8;
 /// The number of sockets per network.
 const SOCKETS: usize = 4;
-/// The default limit of responses of one kind per network and second, with two threads (docs/design.md).
-const RATE_LIMIT: f64 = 596.0;
+/// The most responses of one kind that a network gets per second with the default limit (docs/design.md).
+const RATE_LIMIT: f64 = 562.0;
 /// The duration of the saturation test and of the flood.
 const SATURATION_DURATION: Duration = Duration::from_secs(2);
 const FLOOD_DURATION: Duration = Duration::from_secs(8);

@@ -242,8 +242,8 @@ fn rrl_limits_only_the_network_that_exceeds_the_rate() {
         .iter()
         .map(|answer| ParsedMessage::parse(answer).unwrap())
         .partition(|response| response.answer.is_empty());
-    // Each thread allows its share of the rate, with some random deviation (docs/design.md).
-    assert!((25..=100 * seconds).contains(&full.len()), "{} full answers in {seconds} s", full.len());
+    // The threads may exceed the rate by one-eighth (docs/design.md).
+    assert!((50..=57 * seconds).contains(&full.len()), "{} full answers in {seconds} s", full.len());
     assert!(empty.iter().all(|response| response.has_flag("tc") && response.rcode == 0));
     // Every second excess query slips. Count only those that arrived, because a flood also overflows the
     // queues of both sockets.

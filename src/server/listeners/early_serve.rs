@@ -76,7 +76,7 @@ impl DnsThreads {
             HandlerContext { snapshot_cell, respond, slow_path, panic_log: panics, stop: Arc::clone(&stop) };
         let (addresses, description) = (listeners.addresses.clone(), listeners.describe());
         let threads = listeners.spawn_threads(config, &handler_context, stats, &mut taps)?;
-        let slow_path_worker = taps.attach_tap(Worker::new(1, random_u64()?))?;
+        let slow_path_worker = taps.attach_tap(Worker::new(random_u64()?))?;
         Ok(DnsThreads { addresses, description, threads, stop, slow_path_queue, taps, slow_path_worker })
     }
 }

@@ -14,7 +14,7 @@ pub(crate) mod tsig_log;
 #[cfg_attr(not(target_os = "linux"), path = "no_xdp.rs")]
 pub mod xdp;
 
-use std::net::SocketAddr;
+use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 
@@ -28,6 +28,7 @@ use crate::start::StartError;
 use crate::stats::ServerStats;
 use steerdns_config::server::ServerConfig;
 use steerdns_config::server::udp::UdpEngine;
+use steerdns_core::authority::answer::rrl::SharedRateCounts;
 use steerdns_core::authority::answer::worker::{Transport, Worker};
 use steerdns_core::topology::cluster::IpFamily;
 use steerdns_net::handler::HandlerContext;
@@ -52,6 +53,16 @@ pub(crate) struct BoundListeners {
     xdp: Option<Result<Box<XdpEngine>, String>>,
     /// Delays the threads that read the sockets.
     pub(crate) gate: StartGate,
+}
+
+/// What the XDP threads share with the socket threads of one listen address.
+#[cfg_attr(not(target_os = "linux"), allow(dead_code))]
+pub(crate) struct ServedUdpAddress {
+    address: SocketAddr,
+    /// One of the sockets that are bound to the address.
+    socket: Arc<UdpSocket>,
+    /// The counts for response rate limiting.
+    rate_counts: Arc<SharedRateCounts>,
 }
 
 impl BoundListeners {
@@ -98,10 +109,9 @@ impl BoundListeners {
         taps: &mut QueryTapSet,
     ) -> Result<Vec<JoinHandle<()>>, StartError> {
         let mut threads = Vec::new();
-        // The threads of one address split the rate limit of each client subnet among them.
         let threads_per_address = udp_thread_count(config);
-        let mut new_worker = || taps.attach_tap(Worker::new(threads_per_address, random_u64()?));
-        let (mut streams, mut first_sockets) = (Vec::new(), Vec::new());
+        let xdp_threads = self.xdp.iter().flatten().map(|xdp| xdp.queue_count()).sum::<usize>();
+        let (mut streams, mut addresses) = (Vec::new(), Vec::new());
         let max_len = usize::from(config.edns_size);
         stats.udp().set_socket_engine(config.udp.engine.effective_name());
         for message in self.bind_errors {
@@ -114,6 +124,7 @@ impl BoundListeners {
         }
         for listeners in self.plain {
             let family = IpFamily::from_address(listeners.address.ip());
+            let rate_counts = SharedRateCounts::new(threads_per_address + xdp_threads, random_u64()?);
             for (index, socket) in listeners.udp.into_iter().chain(listeners.surplus_udp).enumerate() {
                 let counters = stats.register_query_counters(Transport::Udp, family);
                 let is_surplus = index >= threads_per_address;
@@ -125,13 +136,17 @@ impl BoundListeners {
                     .set_nonblocking(engine == UdpEngine::Hickory)
                     .map_err(|error| StartError(format_bind_error(listeners.address, &error)))?;
                 let max_len = if config.keys.is_empty() { max_len } else { max_len.max(MAX_UDP_UPDATE_LEN) };
-                let worker = new_worker()?;
+                let worker = taps.attach_tap(Worker::with_shared_limit(&rate_counts))?;
                 let socket = Arc::new(socket);
                 if index < listeners.distinct_udp {
                     stats.register_udp_socket(&socket);
                 }
                 if index == 0 {
-                    first_sockets.push((listeners.address, Arc::clone(&socket)));
+                    addresses.push(ServedUdpAddress {
+                        address: listeners.address,
+                        socket: Arc::clone(&socket),
+                        rate_counts: Arc::clone(&rate_counts),
+                    });
                 }
                 threads.push(self.gate.spawn("dns-udp", move || {
                     log_thread_error(match engine {
@@ -151,7 +166,7 @@ impl BoundListeners {
         }
         match self.xdp {
             Some(Ok(xdp)) => {
-                threads.push(xdp.spawn_threads(&first_sockets, max_len, handler_context, stats, taps)?)
+                threads.push(xdp.spawn_threads(&addresses, max_len, handler_context, stats, taps)?)
             }
             Some(Err(reason)) => {
                 tracing::warn!(

@@ -1,9 +1,9 @@
 //! Stub of the `xdp` module for systems other than Linux, where sockets handle all queries.
 
-use std::net::{SocketAddr, UdpSocket};
-use std::sync::Arc;
+use std::net::SocketAddr;
 use std::thread::JoinHandle;
 
+use super::ServedUdpAddress;
 use super::query_log::QueryTapSet;
 use crate::start::StartError;
 use crate::stats::ServerStats;
@@ -24,9 +24,14 @@ impl XdpEngine {
     }
 
     /// Cannot be called, because no `XdpEngine` exists on this platform.
+    pub(crate) fn queue_count(&self) -> usize {
+        match *self {}
+    }
+
+    /// Cannot be called, because no `XdpEngine` exists on this platform.
     pub(crate) fn spawn_threads(
         self,
-        _: &[(SocketAddr, Arc<UdpSocket>)],
+        _: &[ServedUdpAddress],
         _: usize,
         _: &HandlerContext,
         _: &ServerStats,

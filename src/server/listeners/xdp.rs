@@ -1,6 +1,6 @@
 //! Runs the XDP engine alongside the sockets, with one thread per queue and one that monitors the interface.
 
-use std::net::{SocketAddr, UdpSocket};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
@@ -8,7 +8,7 @@ use std::thread::{self, JoinHandle};
 use socket2::{Domain, Protocol, Socket, Type};
 
 use super::query_log::QueryTapSet;
-use super::random_u64;
+use super::{ServedUdpAddress, random_u64};
 use crate::process::threads::spawn_named;
 use crate::start::StartError;
 use crate::stats::ServerStats;
@@ -45,12 +45,16 @@ impl XdpEngine {
         Ok(XdpEngine { filter, queues })
     }
 
+    /// Returns the number of receive queues that XDP serves, each on its own thread.
+    pub(crate) fn queue_count(&self) -> usize {
+        self.queues.len()
+    }
+
     /// Starts one thread per XDP receive queue and one that monitors the interface, and returns the latter,
-    /// which exits last. `sockets` holds one UDP socket per listen address, and `max_len` is the maximum
-    /// response length in bytes.
+    /// which exits last. `max_len` is the maximum response length in bytes.
     pub(crate) fn spawn_threads(
         self,
-        sockets: &[(SocketAddr, Arc<UdpSocket>)],
+        addresses: &[ServedUdpAddress],
         max_len: usize,
         handler_context: &HandlerContext,
         stats: &ServerStats,
@@ -60,8 +64,10 @@ impl XdpEngine {
         let (queue_count, mut threads) = (queues.len(), Vec::new());
         for queue in queues {
             let mut listeners = Vec::new();
-            for (address, socket) in sockets.iter().filter(|(address, _)| is_xdp_eligible(address.ip())) {
-                let worker = taps.attach_tap(Worker::new(queue_count, random_u64()?))?;
+            for ServedUdpAddress { address, socket, rate_counts } in
+                addresses.iter().filter(|served| is_xdp_eligible(served.address.ip()))
+            {
+                let worker = taps.attach_tap(Worker::with_shared_limit(rate_counts))?;
                 let counters =
                     stats.register_query_counters(Transport::Udp, IpFamily::from_address(address.ip()));
                 listeners.push(XdpListener {

@@ -124,7 +124,7 @@ fn s5_2_3_badcookie_under_rate_limiting() {
     let mut files = default_config();
     files.append("steerdns.toml", "[rrl]\nrate = 5\nslip = 1\nallow = []\n");
     let mut server = PacketServer::from_config(&files);
-    let mut worker = Worker::new(1, 7);
+    let mut worker = Worker::new(7);
     std::mem::swap(&mut worker, server.worker_mut());
     for _ in 0..5 {
         assert_eq!(query_with_cookie(&mut server, CLIENT_COOKIE).answer_types(), [6]);

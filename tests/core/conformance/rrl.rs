@@ -11,7 +11,7 @@ fn server_with_rrl(rrl: &str) -> PacketServer {
     let mut files = default_config();
     files.append("steerdns.toml", &format!("[rrl]\n{rrl}"));
     let mut server = PacketServer::from_config(&files);
-    *server.worker_mut() = Worker::new(1, 7);
+    *server.worker_mut() = Worker::new(7);
     server.peer = "198.51.100.7".parse().unwrap();
     server
 }

@@ -24,7 +24,7 @@ pub mod prefetch;
 pub mod query_tap;
 pub(crate) mod recent_clients;
 pub mod respond;
-pub(crate) mod rrl;
+pub mod rrl;
 mod steered;
 mod svcb_srv;
 pub mod transfer;

@@ -1,20 +1,28 @@
 //! Response rate limiting (RRL): limits the responses of one kind that a network gets per second, so that
 //! spoofed queries cannot flood a victim.
+//!
+//! Each thread counts in its own table, and adds a busy network's responses to a table that all threads of a
+//! listen address share. The limit therefore does not depend on how packets are spread over the threads.
 
 use std::net::IpAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::authority::plan::input::RrlConfig;
 use crate::dns::wire::cookie::CookieStatus;
 use crate::dns::wire::query::rcode;
 use crate::dns::wire::response::ResponseHeader;
 
-/// Number of two-bucket sets per worker thread: 256 KiB, for 32,768 combinations of network and response kind
-/// at a time.
+/// Number of two-bucket sets in a table: 256 KiB, for 32,768 combinations of network and response kind at a
+/// time. A bucket holds a tag (28 bits), a second (12) and a count (24).
 const BUCKET_PAIRS: usize = 1 << 14;
-/// The bits of a bucket that hold the count.
-const COUNT_MASK: u64 = (1 << 20) - 1;
+/// The bits of a bucket that hold the count. They have room for the highest configurable rate.
+const COUNT_MASK: u64 = (1 << 24) - 1;
 /// The bits of a bucket that hold the second. They wrap after about an hour.
-const SECOND_MASK: u64 = 0xfff << 20;
+const SECOND_MASK: u64 = 0xfff << 24;
+/// All threads together have at most `rate` divided by this number of responses to a network that they have
+/// not added to the shared table yet.
+const UNREPORTED_DIVISOR: usize = 8;
 
 /// Kinds of responses that are counted separately, so that a network whose address is spoofed for one kind
 /// still gets the others.
@@ -55,38 +63,89 @@ pub(crate) enum RrlAction {
     Drop,
 }
 
+/// The response counts that several worker threads share, so that they enforce one limit together.
+#[derive(Debug)]
+pub struct SharedRateCounts {
+    buckets: Box<[[AtomicU64; 2]]>,
+    /// A random seed, so that an attacker cannot predict which networks share buckets.
+    seed: u64,
+    /// The number of threads that share the counts.
+    threads: usize,
+}
+
+impl SharedRateCounts {
+    /// Creates empty rate limit counts for `threads` worker threads. `seed` must be random.
+    pub fn new(threads: usize, seed: u64) -> Arc<SharedRateCounts> {
+        let buckets = (0..BUCKET_PAIRS).map(|_| Default::default()).collect();
+        Arc::new(SharedRateCounts { buckets, seed, threads })
+    }
+
+    /// Adds `responses` to the count of the network and second that `tag` identifies, in the pair of buckets
+    /// at `pair_index`. Returns the total of all threads. Takes no lock.
+    #[cold]
+    fn add_responses(&self, pair_index: usize, tag: u64, responses: u64) -> u64 {
+        let pair = &self.buckets[pair_index];
+        loop {
+            let current = pair.each_ref().map(|bucket| bucket.load(Ordering::Relaxed));
+            let (index, count) = select_bucket(current, tag);
+            let total = (count + responses).min(COUNT_MASK);
+            let order = Ordering::Relaxed;
+            if pair[index].compare_exchange_weak(current[index], tag | total, order, order).is_ok() {
+                return total;
+            }
+        }
+    }
+}
+
+/// Finds the bucket in `pair` for the network and second that `tag` identifies, and returns its index and
+/// count. If there is none, returns the bucket to evict and 0.
+#[inline(always)]
+fn select_bucket(pair: [u64; 2], tag: u64) -> (usize, u64) {
+    if pair[0] & !COUNT_MASK == tag {
+        (0, pair[0] & COUNT_MASK)
+    } else if pair[1] & !COUNT_MASK == tag {
+        (1, pair[1] & COUNT_MASK)
+    } else {
+        // Evict the bucket with the smaller count in this second. Counts from other seconds are stale.
+        let count = |bucket: u64| if (bucket ^ tag) & SECOND_MASK == 0 { bucket & COUNT_MASK } else { 0 };
+        (usize::from(count(pair[1]) < count(pair[0])), 0)
+    }
+}
+
 /// The response rate limiter of one worker thread. The default value never limits.
 #[derive(Debug, Default)]
 pub struct ResponseRateLimiter {
-    /// Each (network, kind) hashes to a pair of buckets. A bucket holds a tag (32 bits), a second (12) and a
-    /// count (20).
-    buckets: Option<Box<[[u64; 2]; BUCKET_PAIRS]>>,
-    /// A random seed, so that an attacker cannot predict which networks share buckets.
-    seed: u64,
-    /// The number of threads that share the rate.
-    threads: u32,
-    /// The configured rate, and this thread's share of it.
-    cached_share: (u32, u64),
+    counts: Option<ThreadRateCounts>,
     /// The latest second in which this thread responded to a load balancer, and the number of such responses
     /// in it.
     proxied: (u64, u64),
 }
 
-/// Returns how many responses per second one of `threads` threads allows a network. Hashing spreads flows
-/// over threads unevenly, so a thread allows an even share plus three times its square root, but at most the
-/// full rate.
-fn per_thread_rate(per_secs: u32, threads: u32) -> u64 {
-    let mean = f64::from(per_secs) / f64::from(threads);
-    let share = if threads == 1 { mean } else { (mean + 3.0 * mean.sqrt()).ceil() };
-    (share as u64).clamp(1, u64::from(per_secs).max(1))
+/// One thread's view of the response counts.
+#[derive(Debug)]
+struct ThreadRateCounts {
+    /// Each (network, kind) hashes to a pair of buckets. A count is the total that the shared table last
+    /// returned, plus this thread's responses since then, so it never exceeds the true total.
+    buckets: Box<[[u64; 2]; BUCKET_PAIRS]>,
+    shared: Arc<SharedRateCounts>,
+    /// The hash seed of the shared table, made odd.
+    seed: u64,
+    /// The rate is shifted right by this many bits to get the most responses that one thread may leave
+    /// unreported.
+    report_shift: u32,
 }
 
 impl ResponseRateLimiter {
-    /// Creates the limiter for one of `threads` worker threads. `seed` must be random.
-    pub(crate) fn new(threads: usize, seed: u64) -> ResponseRateLimiter {
+    /// Creates the limiter for one of the worker threads that enforce a limit together through `shared`.
+    pub(crate) fn new(shared: &Arc<SharedRateCounts>) -> ResponseRateLimiter {
         let buckets = vec![[0; 2]; BUCKET_PAIRS].into_boxed_slice().try_into().ok();
-        let threads = threads.max(1) as u32;
-        ResponseRateLimiter { buckets, seed: seed | 1, threads, ..ResponseRateLimiter::default() }
+        let counts = buckets.map(|buckets| ThreadRateCounts {
+            buckets,
+            shared: Arc::clone(shared),
+            seed: shared.seed | 1,
+            report_shift: (shared.threads * UNREPORTED_DIVISOR).next_power_of_two().ilog2(),
+        });
+        ResponseRateLimiter { counts, proxied: (0, 0) }
     }
 
     /// Counts a response to `peer` in the second `unix_secs`, and returns whether to send, slip or drop it.
@@ -135,7 +194,7 @@ impl ResponseRateLimiter {
     }
 
     /// Counts a response to the network of `peer` in the second `unix_secs`. Returns by how many responses
-    /// the network now exceeds this thread's share of the rate limit, or `None` if it does not.
+    /// the network now exceeds the rate limit, or `None` if it does not.
     #[inline(always)]
     fn count_response(
         &mut self,
@@ -144,36 +203,28 @@ impl ResponseRateLimiter {
         kind: RrlCategory,
         unix_secs: u64,
     ) -> Option<u64> {
-        let buckets = self.buckets.as_mut()?;
+        let ThreadRateCounts { buckets, shared, seed, report_shift } = self.counts.as_mut()?;
         let network = match peer {
             IpAddr::V4(v4) => u64::from(v4.to_bits().wrapping_shr(config.ipv4_shift)) << 1,
             IpAddr::V6(v6) => ((v6.to_bits() >> 64) as u64).wrapping_shr(config.ipv6_shift) << 1 | 1,
         };
-        let hash = (network ^ self.seed).wrapping_mul(0xd6e8_feb8_6659_fd93);
-        let hash = (hash ^ hash >> 32).wrapping_mul(self.seed);
+        let hash = (network ^ *seed).wrapping_mul(0xd6e8_feb8_6659_fd93);
+        let hash = (hash ^ hash >> 32).wrapping_mul(*seed);
         // The response kinds of one network never share a pair, so they cannot evict each other's counts.
-        let pair = &mut buckets[((hash >> 16) as usize + kind as usize) % BUCKET_PAIRS];
-        let tag = hash >> 32 << 32 | (unix_secs << 20) & SECOND_MASK;
-        let matches_tag = |bucket: u64| bucket & !COUNT_MASK == tag;
-        let bucket = if matches_tag(pair[0]) {
-            &mut pair[0]
-        } else if matches_tag(pair[1]) {
-            &mut pair[1]
-        } else {
-            // Evict the bucket with the smaller count in this second. Counts from other seconds are stale.
-            let count = |bucket: u64| if (bucket ^ tag) & SECOND_MASK == 0 { bucket & COUNT_MASK } else { 0 };
-            let victim = usize::from(count(pair[1]) < count(pair[0]));
-            pair[victim] = tag;
-            &mut pair[victim]
-        };
-        // The count cannot overflow into the other bits: no thread sends that many responses in a second.
-        *bucket += 1;
-        let response_count = *bucket & COUNT_MASK;
-        if self.cached_share.0 != config.responses_per_s {
-            self.cached_share =
-                (config.responses_per_s, per_thread_rate(config.responses_per_s, self.threads));
+        let pair_index = ((hash >> 16) as usize + kind as usize) % BUCKET_PAIRS;
+        let tag = hash & !(SECOND_MASK | COUNT_MASK) | (unix_secs << 24) & SECOND_MASK;
+        let pair = &mut buckets[pair_index];
+        let (index, count) = select_bucket(*pair, tag);
+        // No thread handles enough queries in a second for the count to overflow into the other bits.
+        let (mut count, rate) = (count + 1, u64::from(config.responses_per_s));
+        // Threads report in steps, so a quiet network never touches shared memory. Neither does a flood once
+        // it is over the limit. Totals are multiples of the step, so adopting one keeps the thread in step.
+        let step = 1 << (rate >> *report_shift | 1).ilog2();
+        if count & (step - 1) == 0 && count <= rate {
+            count = count.max(shared.add_responses(pair_index, tag, step));
         }
-        if response_count <= self.cached_share.1 { None } else { Some(response_count - self.cached_share.1) }
+        pair[index] = tag | count;
+        (count > rate).then(|| count - rate)
     }
 }
 
@@ -207,6 +258,10 @@ mod tests {
         Some(RrlConfig::new(per_secs, slip, 24, 56, vec![Prefix::parse("198.51.100.0/24").unwrap()]))
     }
 
+    fn single_limiter(seed: u64) -> ResponseRateLimiter {
+        ResponseRateLimiter::new(&SharedRateCounts::new(1, seed))
+    }
+
     fn parse_ip(text: &str) -> IpAddr {
         text.parse().unwrap()
     }
@@ -229,7 +284,7 @@ mod tests {
 
     #[test]
     fn network_gets_its_rate_each_second_then_every_other_response_slips() {
-        let (mut limiter, config) = (ResponseRateLimiter::new(1, 7), rrl_config(10, 2));
+        let (mut limiter, config) = (single_limiter(7), rrl_config(10, 2));
         for second in [100, 101, 357] {
             assert_eq!(
                 count_actions(&mut limiter, &config, "192.0.2.1", RrlCategory::Data, 30, second),
@@ -255,7 +310,7 @@ mod tests {
     fn each_response_kind_is_limited_separately() {
         let kinds = [RrlCategory::Data, RrlCategory::NoData, RrlCategory::NxDomain, RrlCategory::Error];
         for seed in 0..100 {
-            let (mut limiter, config) = (ResponseRateLimiter::new(1, seed), rrl_config(10, 0));
+            let (mut limiter, config) = (single_limiter(seed), rrl_config(10, 0));
             for peer in ["192.0.2.1", "2001:db8::1"] {
                 let actions = (0..400)
                     .map(|index| limiter.check_response(&config, parse_ip(peer), kinds[index % 4], 100));
@@ -266,7 +321,7 @@ mod tests {
 
     #[test]
     fn ipv6_networks_are_grouped_by_56_bit_prefix() {
-        let (mut limiter, config) = (ResponseRateLimiter::new(1, 7), rrl_config(5, 1));
+        let (mut limiter, config) = (single_limiter(7), rrl_config(5, 1));
         assert_eq!(
             count_actions(&mut limiter, &config, "2001:db8:0:1::1", RrlCategory::Data, 7, 1),
             [5, 2, 0]
@@ -282,22 +337,37 @@ mod tests {
     }
 
     #[test]
-    fn threads_share_the_rate_and_slip_0_drops_all_excess() {
-        let (mut limiter, config) = (ResponseRateLimiter::new(4, 7), rrl_config(20, 0));
+    fn slip_0_drops_all_excess() {
+        let (mut limiter, config) = (single_limiter(7), rrl_config(12, 0));
         assert_eq!(count_actions(&mut limiter, &config, "192.0.2.1", RrlCategory::Data, 20, 1), [12, 0, 8]);
     }
 
-    /// A rate below the number of threads must still allow responses.
     #[test]
-    fn per_thread_rate_is_between_one_and_the_full_rate() {
-        let shares = [(1, 16), (10, 16), (500, 2), (500, 64), (500, 1), (3, 2)]
-            .map(|(per_secs, threads)| per_thread_rate(per_secs, threads));
-        assert_eq!(shares, [1, 3, 298, 17, 500, 3]);
+    fn one_busy_thread_of_many_allows_exactly_the_rate() {
+        for (threads, rate) in [(2, 500), (16, 500), (64, 500), (16, 1), (4, 1_200_000)] {
+            let mut limiter = ResponseRateLimiter::new(&SharedRateCounts::new(threads, 7));
+            let (config, attempts) = (rrl_config(rate, 0), rate as usize + 100);
+            let actions = count_actions(&mut limiter, &config, "192.0.2.1", RrlCategory::Data, attempts, 1);
+            assert_eq!(actions, [rate as usize, 0, 100], "{threads} threads");
+        }
+    }
+
+    #[test]
+    fn concurrent_threads_enforce_one_limit() {
+        let (shared, config) = (SharedRateCounts::new(4, 7), rrl_config(20_000, 0));
+        let flood = || {
+            let mut limiter = ResponseRateLimiter::new(&shared);
+            count_actions(&mut limiter, &config, "192.0.2.1", RrlCategory::Data, 30_000, 1)[0]
+        };
+        let sent: usize = std::thread::scope(|scope| {
+            [(); 4].map(|()| scope.spawn(flood)).map(|thread| thread.join().unwrap()).iter().sum()
+        });
+        assert!((20_000..=22_500).contains(&sent), "{sent}");
     }
 
     #[test]
     fn exempt_networks_and_disabled_limits_never_drop() {
-        let mut limiter = ResponseRateLimiter::new(1, 7);
+        let mut limiter = single_limiter(7);
         assert_eq!(
             count_actions(&mut limiter, &rrl_config(1, 2), "198.51.100.9", RrlCategory::Data, 99, 1),
             [99, 0, 0]
@@ -321,7 +391,7 @@ mod tests {
     fn any_prefix_length_is_supported() {
         for (ipv4_bits, ipv6_bits) in [(1, 1), (32, 64)] {
             let (mut limiter, config) =
-                (ResponseRateLimiter::new(1, 7), Some(RrlConfig::new(1, 1, ipv4_bits, ipv6_bits, vec![])));
+                (single_limiter(7), Some(RrlConfig::new(1, 1, ipv4_bits, ipv6_bits, vec![])));
             for peer in ["0.0.0.0", "255.255.255.255", "::", "ffff:ffff:ffff:ffff:ffff:ffff:ffff:ffff"] {
                 assert_eq!(
                     count_actions(&mut limiter, &config, peer, RrlCategory::Data, 2, 1),
@@ -333,10 +403,26 @@ mod tests {
     }
 
     proptest! {
+        /// Each element of `bursts` is a thread and the number of queries that it receives in a row.
+        #[test]
+        fn network_gets_the_rate_however_its_queries_are_spread(
+            threads in 1..=32_usize,
+            rate in 1..2000_u32,
+            bursts in prop::collection::vec((0..32_usize, 1..80_usize), 1..120),
+        ) {
+            let (shared, config) = (SharedRateCounts::new(threads, 7), rrl_config(rate, 0));
+            let mut limiters: Vec<_> = (0..threads).map(|_| ResponseRateLimiter::new(&shared)).collect();
+            let (rate, mut attempts, mut sent) = (rate as usize, 0, 0);
+            for (thread, queries) in bursts {
+                sent += count_actions(&mut limiters[thread % threads], &config, "192.0.2.1", RrlCategory::Data, queries, 1)[0];
+                attempts += queries;
+                prop_assert!((attempts.min(rate)..=rate + rate / 8).contains(&sent), "{sent} of {attempts}");
+            }
+        }
         /// A network below the rate loses no response, even while others flood.
         #[test]
         fn network_within_the_rate_is_never_limited(seed: u64, flood in prop::collection::vec(any::<u32>(), 0..64)) {
-            let (mut limiter, config) = (ResponseRateLimiter::new(1, seed), rrl_config(10, 0));
+            let (mut limiter, config) = (single_limiter( seed), rrl_config(10, 0));
             for _ in 0..10 {
                 for peer in flood.iter().filter(|peer| **peer >> 8 != 0x00c0_0002) {
                     for _ in 0..20 {

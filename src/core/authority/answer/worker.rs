@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use super::auth_failures::AuthFailureTracker;
 use super::query_tap::QueryTap;
-use super::rrl::ResponseRateLimiter;
+use super::rrl::{ResponseRateLimiter, SharedRateCounts};
 use super::transfer::ZoneTransfer;
 use crate::authority::plan::zones::ZoneCounterId;
 use crate::authority::plan::{ClientMapping, Plan, ServiceRoute};
@@ -172,10 +172,15 @@ pub struct WhyExplanation {
 }
 
 impl Worker {
-    /// Creates the state for one of `threads` worker threads that share the rate limit. `seed` must be
-    /// random.
-    pub fn new(threads: usize, seed: u64) -> Worker {
-        Worker { limiter: ResponseRateLimiter::new(threads, seed), ..Worker::default() }
+    /// Creates the state for a worker thread that has a response rate limit of its own. `seed` must be random.
+    pub fn new(seed: u64) -> Worker {
+        Worker::with_shared_limit(&SharedRateCounts::new(1, seed))
+    }
+
+    /// Creates the state for one of several worker threads that enforce the response rate limit together,
+    /// by sharing `counts`.
+    pub fn with_shared_limit(counts: &Arc<SharedRateCounts>) -> Worker {
+        Worker { limiter: ResponseRateLimiter::new(counts), ..Worker::default() }
     }
 }
 
