@@ -108,6 +108,8 @@ def servers(a):
         Server("echo1", echo(1), geo, "floor: recvfrom/sendto echo", None, "pbecho"),
         Server("steerdns", lambda d, wl, port, mmdb, **k: configs.steerdns(d, wl, port, mmdb, binary=a.steerdns), both,
                "this server", True, shlex.quote(a.steerdns) + " --version"),
+        Server("steerdns-b", lambda d, wl, port, mmdb, **k: configs.steerdns(d, wl, port, None, binary=a.steerdns), geo,
+               "this server, built-in region table", True, shlex.quote(a.steerdns) + " --version"),
         Server("steerdns-s", lambda d, wl, port, mmdb, **k: configs.steerdns(d, wl, port, mmdb, binary=a.steerdns, signed=True), signed,
                "this server, signed zone", True, shlex.quote(a.steerdns) + " --version"),
         Server("knot-s", configs.knot_signed, signed, "mod-geoip, signed at its start", True, "knotd --version"),
@@ -122,6 +124,9 @@ def servers(a):
         Server("nsd", configs.nsd, geo, "static zone, no geo", False, "nsd -v 2>&1 | head -1"),
         Server("hickory", hk, geo, "static zone, no geo", False, shlex.quote(a.hickory) + " --version"),
     ]
+    if a.before:
+        L.append(Server("before", lambda d, wl, port, mmdb, **k: configs.steerdns(d, wl, port, mmdb, binary=a.before), both,
+                        "another build of steerdns", True, shlex.quote(a.before) + " --version"))
     return L
 
 
@@ -361,6 +366,7 @@ def common(ap):
     ap.add_argument("--bin", default=os.environ.get("PB_BIN", HERE + "/work/bin"))
     ap.add_argument("--mmdb", default=os.environ.get("PB_MMDB", HERE + "/work/city.mmdb"))
     ap.add_argument("--steerdns", default=os.environ.get("PB_STEERDNS", os.path.join(HERE, "../../target/release/steerdns")))
+    ap.add_argument("--before", type=os.path.abspath, help="another steerdns binary, to measure as the server `before`")
     ap.add_argument("--hickory", default=os.environ.get("PB_HICKORY", "hickory-dns"))
     ap.add_argument("--boost", type=int, default=-15, help="autogroup nice value of this session (0: leave)")
     ap.add_argument("--start-timeout", type=int, default=90)
@@ -579,6 +585,13 @@ def report(sel, rows, starts, fails, a):
                     pr = [r["us_per_q"] / mine[r["round"]] for r in sat if r["server"] == s.name and r["round"] in mine]
                     if pr and s.name != "steerdns":
                         o.append("- %s: %.2f (%.2f..%.2f)" % (s.name, med(pr), quart(pr), quart(pr, .75)))
+            above = {}
+            for r in sat:
+                if r["server"] != "echo" and r["round"] in floor:
+                    above.setdefault(r["server"], []).append(r["us_per_q"] / floor[r["round"]] - 1)
+            if med(above.get("gdnsd", [])) > 0:
+                o.append("\nCPU per query relative to the echo, median of the rounds; and the time above the echo, relative to gdnsd's:\n")
+                o += ["- %s: %.3f; %.2f" % (name, 1 + med(x), med(x) / med(above["gdnsd"])) for name, x in above.items()]
     if starts:
         o.append("\n### Start to first answer, memory\n")
         o.append("| workload | server | start s | RSS MB after start | RSS MB after load | PSS MB | anonymous MB |\n|---|---|---|---|---|---|---|")

@@ -68,9 +68,9 @@ log = "error"
 [udp]
 threads = %d
 [geoip]
-databases = ["%s"]
+%s
 geofeeds = ["own.csv"]
-""" % (port, threads, mmdb))
+""" % (port, threads, 'databases = ["%s"]' % mmdb if mmdb else 'builtin = "regions"'))
     return [binary, "serve", "--config", d + "/steerdns.toml"]
 
 
