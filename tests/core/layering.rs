@@ -67,6 +67,7 @@ const RESTRICTED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("libc", &["io/probe", "net", "server"]),
     ("maud", &["io/admin"]),
     ("maxminddb", &["core/topology/geo"]),
+    ("netlink_packet_core", &["net/xdp"]),
     ("nix", &["core/base/processes", "server"]),
     ("percent_encoding", &["core/base/uri"]),
     ("prost", &["io/dnstap"]),

@@ -94,6 +94,7 @@ fn format_status(status: &status::ServerStatus, use_color: bool) -> String {
     }
     if let Some(mode) = &status.udp.xdp {
         out += &format!("serving UDP with XDP {mode}\n");
+        out.extend(status.udp.xdp_restrictions.iter().map(|restriction| format!("  {restriction}\n")));
     }
     if let Some(reason) = &status.udp.why_not_xdp {
         out += &format!("serving UDP with sockets instead of XDP: {reason}\n");

@@ -262,6 +262,14 @@ static UDP: TableSchema = TableSchema::new(&[
         "Whether the `xdp` engine uses zero-copy mode when the network driver supports it. Disable this \
          if the driver drops packets.",
     ),
+    optional_key(
+        "route_check",
+        Boolean,
+        "true",
+        "Whether the `xdp` engine sends responses according to the routing table. If this is disabled, each \
+         response goes to the MAC address that sent the query, which fails with direct server return and \
+         asymmetric routes. See [Routing](sizing.md#routing).",
+    ),
 ]);
 
 static TCP: TableSchema = TableSchema::new(&[

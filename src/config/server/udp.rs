@@ -49,16 +49,24 @@ impl UdpEngine {
 pub struct XdpConfig {
     /// The name of the interface on which queries arrive.
     pub interface: SpannedValue<Arc<str>>,
+    /// The other settings.
+    pub options: XdpOptions,
+}
+
+/// The switches of the XDP engine.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct XdpOptions {
     /// Whether the NIC may access the server's memory directly, if its driver supports it.
     pub zero_copy: bool,
+    /// Whether responses follow the routing table, rather than go back to the sender of each query's frame.
+    pub route_check: bool,
 }
 
 /// Compares values and ignores source spans.
 impl PartialEq for XdpConfig {
-    /// Compares the interface name and the zero-copy mode, ignoring where they appear in the configuration
-    /// file.
+    /// Compares the interface name and the options, ignoring where they appear in the configuration file.
     fn eq(&self, other: &XdpConfig) -> bool {
-        (&self.interface.value, self.zero_copy) == (&other.interface.value, other.zero_copy)
+        (&self.interface.value, self.options) == (&other.interface.value, other.options)
     }
 }
 
@@ -79,6 +87,7 @@ pub(super) fn parse_udp(mut table: TableReader<'_>, diagnostics: &mut Vec<Diagno
     let (threads, engine) =
         (table.take_integer("threads", diagnostics), table.take_enum("engine", &ENGINES, diagnostics));
     let (raw_interface, zero_copy) = (table.take("interface"), table.take_bool("zero_copy", diagnostics));
+    let options = XdpOptions { zero_copy, route_check: table.take_bool("route_check", diagnostics) };
     table.finish(diagnostics);
     let interface = raw_interface.as_ref().and_then(|value| parse_interface_name(value, diagnostics));
     match (engine, raw_engine, raw_interface) {
@@ -95,7 +104,7 @@ pub(super) fn parse_udp(mut table: TableReader<'_>, diagnostics: &mut Vec<Diagno
         }
         _ => {}
     }
-    let xdp = interface.filter(|_| engine.is_none()).map(|interface| XdpConfig { interface, zero_copy });
+    let xdp = interface.filter(|_| engine.is_none()).map(|interface| XdpConfig { interface, options });
     UdpConfig { threads, engine: engine.unwrap_or(UdpEngine::Auto), xdp }
 }
 

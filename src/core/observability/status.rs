@@ -104,6 +104,8 @@ pub struct UdpEngineStatus {
     pub xdp: Option<String>,
     /// Why XDP is not in use although it is configured.
     pub why_not_xdp: Option<String>,
+    /// While XDP is answering, why some traffic uses regular sockets or a slower mode.
+    pub xdp_restrictions: Vec<String>,
 }
 
 /// The commit of the active configuration.

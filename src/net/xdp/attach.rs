@@ -1,10 +1,10 @@
 //! Attaches the XDP filter and one socket per queue to an interface, and keeps the filter in sync with the
-//! machine's addresses.
+//! machine's addresses and routes.
 #![allow(clippy::disallowed_methods, reason = "I/O layer: waits for the kernel")]
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
-use std::os::fd::{AsFd, AsRawFd, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -12,85 +12,35 @@ use std::{io, thread};
 
 use rlimit::Resource;
 
+use super::error::XdpError;
 use super::filter::{self, KEY_LEN};
 use super::interface::{MAX_ADDRESSES, XdpInterface, is_xdp_eligible, list_destinations};
 use super::kernel::bpf::{self, BpfMap, XdpMode};
 use super::kernel::capabilities;
-use super::kernel::socket::XdpSocket;
+use super::kernel::socket::{FrameTransfer, XdpSocket, ZERO_COPY_MAX_MTU};
 use super::queue::{LinkState, XdpQueue};
+use super::return_path::monitor::RouteMonitor;
+use steerdns_config::server::udp::XdpOptions;
 
 /// How long startup waits for busy queues. The kernel frees the queues of an exited process some tens of
 /// milliseconds later.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(2);
 const BUSY_RETRY_DELAY: Duration = Duration::from_millis(5);
 
-/// Why XDP cannot be used, or had to stop.
-#[derive(Debug)]
-pub enum XdpError {
-    /// The machine has no interface of that name.
-    NoInterface,
-    /// The interface is not an Ethernet interface.
-    NotEthernet,
-    /// The interface is a bond, whose frames arrive on the queues of its members.
-    Bond,
-    /// The interface carries VLANs, and its NIC strips their tags before XDP sees a frame.
-    StripsVlanTags,
-    /// `listen` has only loopback and link-local addresses.
-    NoEligibleAddress,
-    /// The process lacks these capabilities.
-    MissingCapabilities(Vec<&'static str>),
-    /// The locked memory limit does not allow this many bytes.
-    MemlockLimit(u64),
-    /// Another program has XDP or an AF_XDP socket on the interface.
-    Busy,
-    /// A system call failed during the described step.
-    Syscall(&'static str, io::Error),
-    /// The interface was deleted, renamed or moved to another namespace.
-    InterfaceGone,
-    /// The interface's MAC address changed.
-    MacChanged,
-}
-
-impl XdpError {
-    /// Formats the error as a message about `interface`, with a hint if a fix is known.
-    pub fn describe(&self, interface: &str) -> String {
-        match self {
-            XdpError::NoInterface => format!("interface `{interface}` not found"),
-            XdpError::NotEthernet => format!("`{interface}` is not an Ethernet interface"),
-            XdpError::Bond => {
-                format!(
-                    "`{interface}` is a bond, which AF_XDP does not support (use one of its member interfaces)"
-                )
-            }
-            XdpError::StripsVlanTags => format!(
-                "interface `{interface}` strips VLAN tags, so responses would be sent untagged \
-                 (run `ethtool -K {interface} rxvlan off`)"
-            ),
-            XdpError::NoEligibleAddress => "`listen` contains only loopback or link-local addresses".into(),
-            XdpError::MissingCapabilities(names) => format!("missing capabilities: {}", names.join(", ")),
-            XdpError::MemlockLimit(bytes) => format!(
-                "the locked memory limit is below the required {} MiB (increase `LimitMEMLOCK=` in the \
-                 systemd unit, or raise `ulimit -l`)",
-                bytes >> 20
-            ),
-            XdpError::Busy => format!("another program is already using XDP on `{interface}`"),
-            XdpError::Syscall(step, error) => format!("{step}: {error}"),
-            XdpError::InterfaceGone => format!("interface `{interface}` was removed or renamed"),
-            XdpError::MacChanged => format!("the MAC address of interface `{interface}` changed"),
-        }
-    }
-}
-
 /// An XDP filter attached to an interface. Dropping it detaches the filter and stops the queue threads.
 #[derive(Debug)]
 pub struct XdpAttachment {
     /// The interface as it was when the filter was attached.
     pub interface: XdpInterface,
-    /// Whether the filter runs in the driver rather than in the kernel's generic layer.
-    pub is_native: bool,
+    /// Why the filter runs in the kernel's generic layer; `None` if it runs in the driver.
+    pub native_mode_error: Option<io::Error>,
     /// Whether the NIC reads and writes the frames directly.
     pub is_zero_copy: bool,
+    /// The current number of receive queues.
+    rx_queue_count: u32,
     destinations: DestinationMap,
+    /// `None` if responses go back to the sender of each frame without a route check.
+    routes: Option<RouteMonitor>,
     link_state: Arc<LinkState>,
     /// The bpf_link. `None` only while `self` is being dropped.
     bpf_link: Option<OwnedFd>,
@@ -118,85 +68,91 @@ pub fn lookup_usable_interface(interface: &str, listen: &[SocketAddr]) -> Result
 
 impl XdpAttachment {
     /// Attaches an XDP program to `interface` that redirects queries for the bound addresses in `listen` to
-    /// AF_XDP sockets. Returns the attachment and one queue per receive queue; queries wait there until a
-    /// thread serves it. `zero_copy` allows zero-copy mode if the driver supports it.
+    /// AF_XDP sockets. Returns the attachment and the queues that it serves; queries wait in a queue until a
+    /// thread serves it.
     pub fn attach(
         interface: &str,
         listen: &[SocketAddr],
-        zero_copy: bool,
+        options: XdpOptions,
     ) -> Result<(XdpAttachment, Vec<XdpQueue>), XdpError> {
         let interface = lookup_usable_interface(interface, listen)?;
         let missing = capabilities::missing_for_xdp();
         if !missing.is_empty() {
             return Err(XdpError::MissingCapabilities(missing));
         }
-        let memlock_limit = raise_memlock_limit();
         let load_error = |error| XdpError::Syscall("failed to load the XDP filter", error);
         let map = BpfMap::new_hash_map(MAX_ADDRESSES as u32).map_err(load_error)?;
         let mut addresses = DestinationMap { listen: listen.to_vec(), map, entries: BTreeSet::new() };
         let list_error = |error| XdpError::Syscall("failed to list local IP addresses", error);
         addresses.replace_entries(list_destinations(listen).map_err(list_error)?)?;
+        let routes = options.route_check.then(|| RouteMonitor::start(interface.index, &addresses.entries));
+        let routes = routes.transpose().map_err(XdpError::from_route_error)?;
         let socket_map = BpfMap::new_socket_map(interface.queue_count).map_err(load_error)?;
-        let program = bpf::load_program(&filter::assemble_filter(
-            &interface,
-            addresses.map.as_fd(),
-            socket_map.as_fd(),
-        ));
-        let (program, deadline) = (program.map_err(load_error)?, Instant::now() + BUSY_TIMEOUT);
-
-        let bind = |queue: u32| {
-            let socket = XdpSocket::bind(interface.index, queue, zero_copy)?;
-            socket_map.insert(&queue.to_ne_bytes(), socket.as_fd().as_raw_fd() as u32).map(|()| socket)
-        };
-        // The limit is per user, so an exited process counts against it until the kernel has freed its
-        // queues.
-        let transient_errnos: &[i32] = if memlock_limit < interface.locked_bytes() {
-            &[libc::EBUSY]
-        } else {
-            &[libc::EBUSY, libc::ENOBUFS]
-        };
-        let sockets = (0..interface.queue_count)
-            .map(|queue| retry_transient(deadline, transient_errnos, || bind(queue)));
-        let sockets =
-            sockets.collect::<io::Result<Vec<_>>>().map_err(|error| match error.raw_os_error() {
-                Some(libc::EBUSY) => XdpError::Busy,
-                Some(libc::ENOBUFS) => XdpError::MemlockLimit(interface.locked_bytes()),
-                _ => XdpError::Syscall("failed to create an AF_XDP socket", error),
-            })?;
-        let is_zero_copy = sockets.iter().any(XdpSocket::is_zero_copy);
+        let instructions = filter::assemble_filter(&interface, addresses.map.as_fd(), socket_map.as_fd());
+        let program = bpf::load_program(&instructions).map_err(load_error)?;
 
         // Link last, so that an earlier failure leaves the interface untouched.
-        let attach = |mode| {
-            retry_transient(deadline, &[libc::EBUSY], || {
-                bpf::attach_program(program.as_fd(), interface.index, mode)
-            })
+        let bind = |transfer| bind_sockets(&interface, &socket_map, transfer);
+        let link = |mode| link_program(&interface, program.as_fd(), mode);
+        // Zero-copy needs native mode, and the driver can reject either. Copy mode reports other errors again.
+        let zero_copy = (options.zero_copy && interface.mtu <= ZERO_COPY_MAX_MTU)
+            .then(|| Some((bind(FrameTransfer::ZeroCopy).ok()?, link(XdpMode::Native).ok()?)))
+            .flatten();
+        let (is_zero_copy, mut native_mode_error) = (zero_copy.is_some(), None);
+        let (sockets, bpf_link) = match zero_copy {
+            Some(attached) => attached,
+            None => (
+                bind(FrameTransfer::Copy)?,
+                link(XdpMode::Native).or_else(|error| {
+                    let XdpError::Syscall(_, error) = error else { return Err(error) };
+                    native_mode_error = Some(error);
+                    link(XdpMode::Generic)
+                })?,
+            ),
         };
-        let (attachment, is_native) = match attach(XdpMode::Native) {
-            // The driver does not support XDP, or not at this MTU.
-            Err(error) if !is_already_attached(&error) && !is_zero_copy => (attach(XdpMode::Generic), false),
-            attachment => (attachment, true),
-        };
-        let attachment = attachment.map_err(|error| match is_already_attached(&error) {
-            true => XdpError::Busy,
-            false => XdpError::Syscall("failed to attach the XDP filter", error),
-        })?;
-        let link = Arc::new(LinkState {
+        let link_state = Arc::new(LinkState {
             index: interface.index,
             mtu: interface.mtu.into(),
+            is_running: interface.is_running.into(),
             is_detached: false.into(),
+            return_paths: routes.as_ref().map(|routes| Arc::clone(&routes.paths)),
         });
-        let queues = sockets.into_iter().map(|socket| XdpQueue::new(socket, Arc::clone(&link))).collect();
-        Ok((
-            XdpAttachment {
-                interface,
-                is_native,
-                is_zero_copy,
-                destinations: addresses,
-                link_state: link,
-                bpf_link: Some(attachment),
-            },
-            queues,
-        ))
+        let queues =
+            sockets.into_iter().map(|socket| XdpQueue::new(socket, Arc::clone(&link_state))).collect();
+        let attachment = XdpAttachment {
+            rx_queue_count: interface.rx_queue_count,
+            interface,
+            native_mode_error,
+            is_zero_copy,
+            destinations: addresses,
+            routes,
+            link_state,
+            bpf_link: Some(bpf_link),
+        };
+        Ok((attachment, queues))
+    }
+
+    /// Describes, for `status` and the log, each way in which the interface keeps XDP from working fully.
+    pub fn list_restrictions(&self) -> Vec<String> {
+        let name = &self.interface.name;
+        let generic_mode = self.native_mode_error.iter().map(|error| {
+            format!(
+                "XDP uses the slower generic mode, because the driver of `{name}` rejected native mode: {error} \
+                 (some drivers need a smaller MTU, or fewer queues in `ethtool -L {name}`)"
+            )
+        });
+        generic_mode.chain(self.interface.describe_unserved_queues(self.rx_queue_count)).collect()
+    }
+
+    /// Passes changes to the kernel's routes and neighbors on to the queue threads. Cheap if there are none.
+    /// After an error, `self` must be dropped.
+    pub fn refresh_routes(&mut self) -> Result<(), XdpError> {
+        let Some(routes) = &mut self.routes else { return Ok(()) };
+        match routes.refresh(&self.destinations.entries).map_err(XdpError::from_route_error) {
+            // Sockets send the responses until the routes can be read again.
+            Err(XdpError::Syscall(..)) => Ok(()),
+            result => result,
+        }
     }
 
     /// Updates the attached XDP program for changes to the interface's MTU and the machine's IP addresses.
@@ -213,7 +169,12 @@ impl XdpAttachment {
         if current.mac != self.interface.mac {
             return Err(XdpError::MacChanged);
         }
+        if self.is_zero_copy && current.mtu > ZERO_COPY_MAX_MTU {
+            return Err(XdpError::MtuTooLarge);
+        }
+        self.rx_queue_count = current.rx_queue_count;
         self.link_state.mtu.store(current.mtu, Ordering::Relaxed);
+        self.link_state.is_running.store(current.is_running, Ordering::Relaxed);
         // Listing the addresses worked at startup, so treat a failure as transient.
         list_destinations(&self.destinations.listen)
             .map_or(Ok(()), |current| self.destinations.replace_entries(current))
@@ -245,9 +206,46 @@ impl DestinationMap {
     }
 }
 
-/// Returns whether `error` means that the interface already has another XDP program.
-fn is_already_attached(error: &io::Error) -> bool {
-    matches!(error.raw_os_error(), Some(libc::EBUSY | libc::EEXIST))
+/// Binds an AF_XDP socket to each queue of `interface` that XDP can serve, and adds it to `socket_map`, from
+/// which the filter picks the socket for a frame.
+fn bind_sockets(
+    interface: &XdpInterface,
+    socket_map: &BpfMap<4>,
+    transfer: FrameTransfer,
+) -> Result<Vec<XdpSocket>, XdpError> {
+    let bind = |queue: u32| {
+        let socket = XdpSocket::bind(interface.index, queue, transfer)?;
+        socket_map.insert(&queue.to_ne_bytes(), socket.as_fd().as_raw_fd() as u32).map(|()| socket)
+    };
+    // The limit is per user, so closed sockets count against it until the kernel has freed their queues.
+    let transient_errnos: &[i32] = if raise_memlock_limit() < interface.locked_bytes() {
+        &[libc::EBUSY]
+    } else {
+        &[libc::EBUSY, libc::ENOBUFS]
+    };
+    let deadline = Instant::now() + BUSY_TIMEOUT;
+    let sockets =
+        (0..interface.queue_count).map(|queue| retry_transient(deadline, transient_errnos, || bind(queue)));
+    sockets.collect::<io::Result<_>>().map_err(|error| match error.raw_os_error() {
+        Some(libc::EBUSY) => XdpError::Busy,
+        Some(libc::ENOBUFS) => XdpError::MemlockLimit(interface.locked_bytes()),
+        _ => XdpError::Syscall("failed to create an AF_XDP socket", error),
+    })
+}
+
+/// Attaches the XDP `program` to `interface`, until the returned descriptor is closed.
+fn link_program(
+    interface: &XdpInterface,
+    program: BorrowedFd<'_>,
+    mode: XdpMode,
+) -> Result<OwnedFd, XdpError> {
+    let link = || bpf::attach_program(program, interface.index, mode);
+    retry_transient(Instant::now() + BUSY_TIMEOUT, &[libc::EBUSY], link).map_err(|error| {
+        match error.raw_os_error() {
+            Some(libc::EBUSY | libc::EEXIST) => XdpError::Busy,
+            _ => XdpError::Syscall("failed to attach the XDP filter", error),
+        }
+    })
 }
 
 /// Retries `step` until `deadline` while it fails with one of `transient_errnos`.

@@ -40,6 +40,18 @@ const MIN_FRAME_LEN: usize = 60;
 /// The TTL and hop limit of responses: the Linux default.
 const HOP_LIMIT: u8 = 64;
 
+/// An Ethernet address.
+pub(crate) type MacAddress = [u8; 6];
+/// The VLAN IDs of a frame, outermost first, followed by zeros.
+pub(crate) type VlanIds = [u16; MAX_VLAN_TAGS];
+
+/// The host on the link that sent a frame, and the VLAN that it used.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct LinkSender {
+    pub(crate) mac: MacAddress,
+    pub(crate) vlan_ids: VlanIds,
+}
+
 /// The addresses and payload position of a valid UDP datagram in an Ethernet frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct UdpFrame {
@@ -95,9 +107,22 @@ impl UdpFrame {
         self.ip_header_len() + UDP_HEADER_LEN + payload_len
     }
 
+    /// Reads the source MAC address and the VLAN IDs from `frame`, from which `self` was parsed. A tag with ID
+    /// 0 carries only a priority, and is skipped.
+    #[inline]
+    pub(crate) fn read_sender(&self, frame: &[u8]) -> LinkSender {
+        let mut sender = LinkSender { mac: [0; 6], vlan_ids: VlanIds::default() };
+        sender.mac.copy_from_slice(&frame[6..12]);
+        let ethertype_offset = self.payload_offset - UDP_HEADER_LEN - self.ip_header_len() - 2;
+        let (tags, _) = frame[12..ethertype_offset].as_chunks::<VLAN_TAG_LEN>();
+        let ids = tags.iter().map(|tag| u16::from_be_bytes([tag[2], tag[3]]) & 0xfff).filter(|id| *id != 0);
+        sender.vlan_ids.iter_mut().zip(ids).for_each(|(slot, id)| *slot = id);
+        sender
+    }
+
     /// Rewrites the query's headers in `frame` for a response of `payload_len` bytes, which must already be
-    /// at `payload_offset`. Returns the new frame length. VLAN tags are preserved. `id` is the IPv4
-    /// identification.
+    /// at `payload_offset`. Returns the new frame length. The frame is addressed to its sender, and VLAN tags
+    /// are preserved. `id` is the IPv4 identification.
     ///
     /// # Panics
     /// Panics if `frame` is too short for the response, or for a 60-byte frame.

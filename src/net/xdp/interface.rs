@@ -7,7 +7,7 @@ use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::path::Path;
 use std::{fs, io};
 
-use super::attach::XdpError;
+use super::error::XdpError;
 use super::kernel::device::{self, NetDevice};
 use super::kernel::socket::UMEM_SIZE;
 
@@ -19,8 +19,13 @@ pub(super) const MAX_ADDRESSES: usize = 1024;
 pub struct XdpInterface {
     /// The interface name.
     pub name: String,
-    /// The number of receive queues.
+    /// The number of receive queues that XDP can serve. An AF_XDP socket sends through the transmit queue with
+    /// the number of its receive queue, and the kernel reports no error if there is none.
     pub queue_count: u32,
+    /// The number of all receive queues.
+    pub(super) rx_queue_count: u32,
+    /// Whether the interface is up and has a carrier.
+    pub(super) is_running: bool,
     pub(super) index: u32,
     pub(super) mac: [u8; 6],
     pub(super) mtu: usize,
@@ -43,11 +48,36 @@ impl XdpInterface {
             return Err(XdpError::StripsVlanTags);
         }
         let (index, mtu) = (device.ifindex().map_err(to_xdp_error)?, device.mtu().map_err(to_xdp_error)?);
-        Ok(XdpInterface { name: name.into(), queue_count: device.rx_queue_count(), index, mac, mtu })
+        let ((rx_queue_count, tx_queue_count), is_running) =
+            (device.queue_counts(), device.is_running().map_err(to_xdp_error)?);
+        let queue_count = rx_queue_count.min(tx_queue_count);
+        Ok(XdpInterface { name: name.into(), queue_count, rx_queue_count, is_running, index, mac, mtu })
     }
 
-    /// Returns how many bytes of locked memory the AF_XDP sockets for all of the interface's receive queues
-    /// need.
+    /// Explains why regular sockets serve some of this interface's receive queues, or returns `None` if XDP
+    /// serves all of them. `current_rx_count` is their number now, which may have grown since the lookup.
+    pub(super) fn describe_unserved_queues(&self, current_rx_count: u32) -> Option<String> {
+        let XdpInterface { name, queue_count, rx_queue_count, .. } = self;
+        let cause = if queue_count < rx_queue_count {
+            format!("have no transmit queue (see `ethtool -l {name}`)")
+        } else {
+            "were added after XDP was set up".into()
+        };
+        (*queue_count < current_rx_count).then(|| {
+            format!(
+                "XDP serves {queue_count} of the {current_rx_count} receive queues of `{name}`, and regular sockets \
+                 serve the queues that {cause}"
+            )
+        })
+    }
+
+    /// Explains why regular sockets would serve some of this interface's receive queues, or returns `None` if
+    /// XDP can serve all of them.
+    pub fn describe_queue_mismatch(&self) -> Option<String> {
+        self.describe_unserved_queues(self.rx_queue_count)
+    }
+
+    /// Returns how many bytes of locked memory the AF_XDP sockets for the interface's queues need.
     pub fn locked_bytes(&self) -> u64 {
         u64::from(self.queue_count) * UMEM_SIZE as u64
     }

@@ -6,6 +6,8 @@
 //!                       other frames, and those on a queue without a socket -> the kernel -> the regular sockets
 //! queue     one thread per receive queue: UdpFrame::parse -> udp::answer_batch -> UdpFrame::rewrite_as_response -> the same interface
 //!           slow path responses, and those larger than the MTU, are sent through the regular socket
+//! return_path   the next hop of each response; the regular socket sends it if the route uses another interface
+//! watchdog      stops XDP if a transmit queue stalls
 //! attach    sets all this up, tracks the machine's addresses, and reports when XDP must stop
 //! ```
 //!
@@ -15,6 +17,8 @@
 #[cfg(target_os = "linux")]
 pub mod attach;
 #[cfg(target_os = "linux")]
+pub mod error;
+#[cfg(target_os = "linux")]
 mod filter;
 pub mod frame;
 #[cfg(target_os = "linux")]
@@ -23,6 +27,10 @@ pub mod interface;
 pub mod kernel;
 #[cfg(target_os = "linux")]
 pub mod queue;
+#[cfg(target_os = "linux")]
+mod return_path;
+#[cfg(target_os = "linux")]
+mod watchdog;
 
 use steerdns_core::base::metrics::Counter;
 
@@ -34,4 +42,32 @@ pub struct XdpQueueCounters {
     pub received: Counter,
     /// Frames that the kernel dropped because the thread had no free buffers for them.
     pub dropped: Counter,
+    /// Responses that the thread sent through a regular socket, indexed by [`SocketSendReason`].
+    pub socket_responses: [Counter; SocketSendReason::ALL.len()],
+}
+
+/// Why the response to a query that XDP received was sent through a regular socket.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SocketSendReason {
+    /// The route to the client does not use the interface and VLAN on which the query arrived.
+    Route,
+    /// The kernel has yet to resolve or verify the MAC address of the next hop.
+    Unresolved,
+    /// The response exceeds the MTU or the frame.
+    Size,
+}
+
+impl SocketSendReason {
+    /// All reasons, in the order used to index counters.
+    pub const ALL: [SocketSendReason; 3] =
+        [SocketSendReason::Route, SocketSendReason::Unresolved, SocketSendReason::Size];
+
+    /// Returns the value of the `reason` label in metrics.
+    pub fn label(self) -> &'static str {
+        match self {
+            SocketSendReason::Route => "route",
+            SocketSendReason::Unresolved => "unresolved",
+            SocketSendReason::Size => "size",
+        }
+    }
 }

@@ -1,18 +1,22 @@
 //! The worker thread of one XDP receive queue, which answers batches of frames in place.
 
-use std::io;
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use super::XdpQueueCounters;
+use arc_swap::ArcSwap;
+
+use super::error::XdpError;
 use super::filter::MAX_REDIRECTED_LEN;
 use super::frame::{
     ETHERNET_HEADER_LEN, IPV6_HEADER_LEN, MAX_VLAN_TAGS, UDP_HEADER_LEN, UdpFrame, VLAN_TAG_LEN,
 };
 use super::kernel::socket::{FRAME_CAPACITY, XdpFrame, XdpSocket};
+use super::return_path::{ResponseDelivery, ReturnPaths};
+use super::watchdog::TransmitWatchdog;
+use super::{SocketSendReason, XdpQueueCounters};
 use crate::handler::{CachedClock, HandlerContext, STOP_POLL_INTERVAL};
 use crate::udp::batch::{BATCH_SIZE, DEFAULT_BUFFER_LEN, LARGE_BUFFER_LEN};
 use crate::udp::{DatagramBatch, answer_batch, send_datagram};
@@ -43,12 +47,15 @@ const _: () = assert!(
 pub(super) struct LinkState {
     pub(super) index: u32,
     pub(super) mtu: AtomicUsize,
+    /// Whether the interface is up and has a carrier.
+    pub(super) is_running: AtomicBool,
     /// Whether the filter has been detached, so that no more frames will arrive.
     pub(super) is_detached: AtomicBool,
+    /// The kernel's routes; `None` if responses go back to the sender of each frame.
+    pub(super) return_paths: Option<Arc<ArcSwap<ReturnPaths>>>,
 }
 
-/// A `listen` address as served by one queue's thread. As with sockets, each has its own rate limits and
-/// counters.
+/// A `listen` address as served by one queue's thread. As with sockets, each has its own counters.
 #[derive(Debug)]
 pub struct XdpListener {
     /// The bound address.
@@ -85,6 +92,7 @@ pub struct XdpQueue {
     large_buffers: Vec<[u8; LARGE_BUFFER_LEN]>,
     /// The state of the random generator for IPv4 identifications.
     rng_state: u64,
+    watchdog: TransmitWatchdog,
 }
 
 /// A query frame in the current batch.
@@ -110,11 +118,12 @@ impl XdpQueue {
             queries,
             large_buffers: Vec::new(),
             rng_state: 0,
+            watchdog: TransmitWatchdog::default(),
         }
     }
 
     /// Answers the queries on this XDP receive queue until shutdown or until the XDP program is detached.
-    /// Fails if the interface goes away. Blocks, so run it on its own thread.
+    /// Fails if the interface goes away or stops sending. Blocks, so run it on its own thread.
     ///
     /// `listeners` must not be empty. `max_message_len` is the maximum response length in bytes, and `seed`
     /// is a random seed for the ID field of IPv4 headers.
@@ -124,7 +133,7 @@ impl XdpQueue {
         handler: &HandlerContext,
         max_message_len: usize,
         seed: u64,
-    ) -> io::Result<()> {
+    ) -> Result<(), XdpError> {
         self.rng_state = seed;
         self.large_buffers =
             vec![[0; LARGE_BUFFER_LEN]; if max_message_len > DEFAULT_BUFFER_LEN { BATCH_SIZE } else { 0 }];
@@ -135,10 +144,7 @@ impl XdpQueue {
             let (is_detached, now) = (self.link_state.is_detached.load(Ordering::Acquire), clock.now());
             if now.instant.saturating_duration_since(last_check) >= STOP_POLL_INTERVAL {
                 last_check = now.instant;
-                self.socket.check_bound()?;
-                self.counters
-                    .dropped
-                    .add(self.socket.dropped_frame_count()?.saturating_sub(self.counters.dropped.count()));
+                self.check_socket(now.instant)?;
             }
             self.socket.receive_frames(BATCH_SIZE, &mut frames);
             if frames.is_empty() {
@@ -184,6 +190,18 @@ impl XdpQueue {
         Ok(())
     }
 
+    /// Updates the count of dropped queries, and fails if the AF_XDP socket can no longer receive or send.
+    fn check_socket(&mut self, now: Instant) -> Result<(), XdpError> {
+        self.socket.check_bound().map_err(|_| XdpError::InterfaceGone)?;
+        let dropped = self.socket.dropped_frame_count();
+        let dropped =
+            dropped.map_err(|error| XdpError::Syscall("failed to read AF_XDP statistics", error))?;
+        self.counters.dropped.add(dropped.saturating_sub(self.counters.dropped.count()));
+        let progress =
+            self.link_state.is_running.load(Ordering::Relaxed).then(|| self.socket.transmit_progress());
+        if self.watchdog.detect_stall(progress, now) { Err(XdpError::TransmitStalled) } else { Ok(()) }
+    }
+
     /// Parses the received Ethernet `frame` and adds it to the batch of queries to answer. Discards and
     /// counts it if it is invalid or not addressed to any of `listeners`.
     #[inline]
@@ -215,10 +233,11 @@ impl XdpQueue {
     }
 
     /// Queues the responses to the queries from index `first` on, and removes those queries from the batch.
-    /// Responses too large for the MTU or the frame are sent through `socket`.
+    /// Responses that this queue cannot deliver are sent through `socket`.
     #[inline]
     fn send_responses(&mut self, first: usize, socket: &UdpSocket, counters: &QueryCounters) {
-        let mtu = self.link_state.mtu.load(Ordering::Relaxed);
+        let link_mtu = self.link_state.mtu.load(Ordering::Relaxed);
+        let return_paths = self.link_state.return_paths.as_deref().map(ArcSwap::load);
         for (index, QueryFrame { frame, datagram, response_len, .. }) in
             self.queries.drain(first..).enumerate()
         {
@@ -227,23 +246,39 @@ impl XdpQueue {
                 continue;
             };
             let (bytes, large_buf) = (self.socket.frame_buffer_mut(&frame), self.large_buffers.get(index));
+            let sender = datagram.read_sender(bytes);
             let payload = &mut bytes[datagram.payload_offset..];
-            if datagram.ip_packet_len(len) > mtu || len > payload.len() {
+            let delivery = return_paths.as_ref().map_or(ResponseDelivery::back_to(sender), |paths| {
+                paths.select_delivery(datagram.local, datagram.peer.ip(), sender)
+            });
+            let fits = |mtu: usize| datagram.ip_packet_len(len) <= mtu.min(link_mtu) && len <= payload.len();
+            let next_hop = match delivery {
+                ResponseDelivery::Direct { mac, mtu } if fits(mtu) => Ok(mac),
                 // The kernel fragments it.
-                let response = large_buf.map_or(&*payload, |large_buf| large_buf);
-                if send_datagram(
-                    socket,
-                    scoped_peer_address(&datagram, &self.link_state),
-                    &build_pktinfo_message(datagram.local.ip()),
-                    &response[..len],
-                )
-                .is_err()
-                {
-                    counters.counts[QueryEvent::SendFailed].increment();
+                ResponseDelivery::Direct { .. } => Err(SocketSendReason::Size),
+                ResponseDelivery::Socket(reason) => Err(reason),
+                ResponseDelivery::Discard => {
+                    counters.counts[QueryEvent::Dropped].increment();
+                    self.socket.discard(frame);
+                    continue;
                 }
-                self.socket.discard(frame);
-                continue;
-            }
+            };
+            let next_hop = match next_hop {
+                Ok(mac) => mac,
+                Err(reason) => {
+                    self.counters.socket_responses[reason as usize].increment();
+                    let response = &large_buf.map_or(&*payload, |large_buf| large_buf)[..len];
+                    let peer = scoped_peer_address(&datagram, &self.link_state);
+                    if send_datagram(socket, peer, &build_pktinfo_message(datagram.local.ip()), response)
+                        .is_err()
+                    {
+                        counters.counts[QueryEvent::SendFailed].increment();
+                    }
+                    self.socket.discard(frame);
+                    continue;
+                }
+            };
+
             if let Some(large_buf) = large_buf {
                 payload[..len].copy_from_slice(&large_buf[..len]);
             }
@@ -254,6 +289,7 @@ impl XdpQueue {
                 .wrapping_mul(6_364_136_223_846_793_005)
                 .wrapping_add(1_442_695_040_888_963_407);
             let len = datagram.rewrite_as_response(bytes, len, (self.rng_state >> 48) as u16);
+            bytes[..next_hop.len()].copy_from_slice(&next_hop);
             self.socket.queue_send(frame, len);
         }
     }

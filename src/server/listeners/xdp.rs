@@ -21,7 +21,9 @@ use steerdns_core::authority::plan::Plan;
 use steerdns_core::health::check::CheckKind;
 use steerdns_core::topology::cluster::IpFamily;
 use steerdns_net::handler::{HandlerContext, STOP_POLL_INTERVAL};
-use steerdns_net::xdp::attach::{XdpAttachment, XdpError, lookup_usable_interface};
+use steerdns_net::xdp::SocketSendReason;
+use steerdns_net::xdp::attach::{XdpAttachment, lookup_usable_interface};
+use steerdns_net::xdp::error::XdpError;
 use steerdns_net::xdp::interface::is_xdp_eligible;
 use steerdns_net::xdp::kernel::capabilities::{self, NET_RAW, XDP_ONLY};
 use steerdns_net::xdp::queue::{XdpListener, XdpQueue};
@@ -29,6 +31,9 @@ use steerdns_net::xdp::queue::{XdpListener, XdpQueue};
 /// Interval between checks of the interface and its addresses, in multiples of [`STOP_POLL_INTERVAL`] (half a
 /// second in total).
 const RECHECK_ROUNDS: usize = 2;
+/// How long `status` mentions responses that were routed through another interface, in multiples of
+/// [`STOP_POLL_INTERVAL`] (ten minutes in total).
+const REROUTE_NOTICE_ROUNDS: usize = 2400;
 
 /// An attached XDP filter and its queues, before their threads are started.
 pub(crate) struct XdpEngine {
@@ -40,7 +45,7 @@ impl XdpEngine {
     /// Attaches an XDP program to the configured network interface, to receive the UDP queries for the bound
     /// addresses in `listen`. The error explains why XDP is unavailable.
     pub(crate) fn attach(xdp_config: &XdpConfig, listen: &[SocketAddr]) -> Result<XdpEngine, String> {
-        let filter = XdpAttachment::attach(&xdp_config.interface.value, listen, xdp_config.zero_copy);
+        let filter = XdpAttachment::attach(&xdp_config.interface.value, listen, xdp_config.options);
         let (filter, queues) = filter.map_err(|reason| reason.describe(&xdp_config.interface.value))?;
         Ok(XdpEngine { filter, queues })
     }
@@ -80,57 +85,70 @@ impl XdpEngine {
             stats.udp().add_queue(&queue.counters);
             let (handler_context, seed) = (handler_context.clone(), random_u64()?);
             threads.push(spawn_named("dns-xdp", move || {
-                if let Err(error) = queue.serve(listeners, &handler_context, max_len, seed) {
-                    tracing::debug!(
-                        target: "steerdns::server::xdp",
-                        "an XDP queue thread exited with an error: {error}"
-                    );
-                }
+                queue.serve(listeners, &handler_context, max_len, seed)
             }));
         }
+
         let description = format!(
             "on `{}`: {}, {} mode, {}",
             filter.interface.name,
             format_count(queue_count, "queue"),
-            if filter.is_native { "native" } else { "generic" },
+            if filter.native_mode_error.is_none() { "native" } else { "generic" },
             if filter.is_zero_copy { "zero-copy" } else { "no zero-copy" },
         );
         tracing::info!(target: "steerdns::server::xdp", "serving UDP with XDP {description}");
         stats.udp().set_xdp_active(description);
+        report_restrictions(filter.list_restrictions(), stats.udp());
         let (stop, stats) = (Arc::clone(&handler_context.stop), Arc::clone(stats.udp()));
         Ok(spawn_named("xdp", move || monitor_interface(filter, threads, &stop, &stats)))
     }
 }
 
-/// Keeps the attached XDP program in sync with its network interface until the server stops or XDP fails.
-/// Then detaches it and joins `queues`, the threads that serve the receive queues.
+/// Shows in `status` why some traffic uses regular sockets or a slower mode, and logs the new reasons.
+fn report_restrictions(restrictions: Vec<String>, stats: &UdpStats) {
+    for restriction in stats.set_xdp_restrictions(restrictions) {
+        tracing::warn!(target: "steerdns::server::xdp", "{restriction}");
+    }
+}
+
+/// Keeps the attached XDP program in sync with its network interface and the routing table until the server
+/// stops or XDP fails. Then detaches it and joins `queues`, the threads that serve the receive queues.
 fn monitor_interface(
     mut filter: XdpAttachment,
-    queues: Vec<JoinHandle<()>>,
+    queues: Vec<JoinHandle<Result<(), XdpError>>>,
     stop: &AtomicBool,
     stats: &UdpStats,
 ) {
-    let mut rounds = 0;
-    let failure = loop {
-        thread::park_timeout(STOP_POLL_INTERVAL);
-        let has_ended = queues.iter().any(JoinHandle::is_finished);
-        rounds += 1;
-        if stop.load(Ordering::Relaxed) {
-            break None;
-        }
-        if has_ended {
-            break Some(XdpError::InterfaceGone);
-        }
-        if rounds % RECHECK_ROUNDS == 0
-            && let Err(reason) = filter.refresh()
-        {
-            break Some(reason);
-        }
-    };
     let interface = filter.interface.name.clone();
+    let (mut rounds, mut rerouted, mut notice_end, mut failure) = (0, 0, 0, None);
+    while failure.is_none() && !queues.iter().any(JoinHandle::is_finished) {
+        thread::park_timeout(STOP_POLL_INTERVAL);
+        if stop.load(Ordering::Relaxed) {
+            break;
+        }
+        rounds += 1;
+        let refreshed = if rounds % RECHECK_ROUNDS == 0 { filter.refresh() } else { Ok(()) };
+        failure = refreshed.and_then(|()| filter.refresh_routes()).err();
+        let total = stats.sum_queues(|queue| &queue.socket_responses[SocketSendReason::Route as usize]);
+        if std::mem::replace(&mut rerouted, total) != total {
+            notice_end = rounds + REROUTE_NOTICE_ROUNDS;
+        }
+        let mut restrictions = filter.list_restrictions();
+        restrictions.extend((rounds < notice_end).then(|| {
+            format!(
+                "regular sockets send some responses to XDP queries, because the route to the client does not \
+                 leave directly through `{interface}` on the VLAN of the query"
+            )
+        }));
+        report_restrictions(restrictions, stats);
+    }
     drop(filter);
     // The kernel releases the queues for the next start once their threads have closed the sockets.
-    queues.into_iter().for_each(|queue| drop(queue.join()));
+    for queue in queues {
+        let result = queue.join().unwrap_or(Err(XdpError::ThreadPanicked));
+        failure = failure.or(result.err());
+    }
+
     if let Some(reason) = failure {
         // The capabilities needed to reattach have been dropped.
         let reason = format!("{}; restart the server to re-enable XDP", reason.describe(&interface));
@@ -147,6 +165,7 @@ pub fn check_xdp_support(xdp_config: &XdpConfig, listen: &[SocketAddr]) -> Resul
     let (queues, mib) =
         (format_count(interface.queue_count as usize, "queue"), interface.locked_bytes() >> 20);
     let mut line = format!("UDP will use XDP on `{name}`: {queues}, {mib} MiB of locked memory");
+    line.extend(interface.describe_queue_mismatch().map(|mismatch| format!("; {mismatch}")));
     let missing = capabilities::missing_for_xdp();
     if !missing.is_empty() {
         line += &format!(

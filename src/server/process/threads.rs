@@ -16,7 +16,10 @@ const NICE_IDLE: i32 = 19;
 const NICE_BACKGROUND: i32 = 5;
 
 /// Spawns a thread with the given name. Panics if the OS cannot create it.
-pub(crate) fn spawn_named(name: &str, body: impl FnOnce() + Send + 'static) -> JoinHandle<()> {
+pub(crate) fn spawn_named<T: Send + 'static>(
+    name: &str,
+    body: impl FnOnce() -> T + Send + 'static,
+) -> JoinHandle<T> {
     let builder = thread::Builder::new().name(name.into());
     builder.spawn(body).expect("failed to spawn a thread")
 }

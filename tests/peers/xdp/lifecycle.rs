@@ -2,6 +2,9 @@
 
 use std::time::{Duration, Instant};
 
+use steerdns_config::server::udp::XdpOptions;
+use steerdns_net::xdp::attach::XdpAttachment;
+
 use super::veth::{
     SERVER_V4, VethPair, edit_config, engine_status, run_ip, run_with_veth, server_link_info, xdp_fixture,
     xdp_packet_count,
@@ -68,8 +71,8 @@ fn attaching_waits_for_queues_that_are_still_busy() {
     run_with_veth(2, |_| {
         // Without a configuration load in between, the kernel has rarely released the queues yet.
         for _ in 0..10 {
-            steerdns_net::xdp::attach::XdpAttachment::attach("near", &[SERVER_V4.parse().unwrap()], true)
-                .unwrap();
+            let options = XdpOptions { zero_copy: true, route_check: true };
+            XdpAttachment::attach("near", &[SERVER_V4.parse().unwrap()], options).unwrap();
         }
     });
 }
@@ -130,6 +133,10 @@ fn generic_mode_is_used_when_the_driver_rejects_the_filter() {
         let fixture = xdp_fixture(&[SERVER_V4], "");
         let (_, server) = measure_outage(veth, || fixture.start_server());
         assert_eq!(engine_status(&server)["xdp"], "on `near`: 1 queue, generic mode, no zero-copy");
+        server.wait_for_log(
+            0,
+            "XDP uses the slower generic mode, because the driver of `near` rejected native mode: ",
+        );
         assert!(xdp_packet_count(&server) > 0.0);
     });
 }

@@ -54,14 +54,22 @@ impl NetDevice {
         Ok((address.sa_family == libc::ARPHRD_ETHER).then_some(mac))
     }
 
-    /// Returns the number of receive queues, or 1 if the driver does not report it.
-    pub(crate) fn rx_queue_count(&self) -> u32 {
+    /// Queries the kernel for whether the interface is up and has a carrier.
+    pub(crate) fn is_running(&self) -> io::Result<bool> {
+        // SAFETY: the request fills this field.
+        let flags = unsafe { self.ioctl(libc::SIOCGIFFLAGS, &mut [])?.ifr_ifru.ifru_flags };
+        Ok(i32::from(flags) & libc::IFF_RUNNING != 0)
+    }
+
+    /// Returns the numbers of receive and transmit queues. Each is 1 if the driver does not report it.
+    pub(crate) fn queue_counts(&self) -> (u32, u32) {
         // `struct ethtool_channels`: the command, four maxima, and the counts of rx, tx, other and combined
         // channels.
         let mut channels = [ETHTOOL_GCHANNELS, 0, 0, 0, 0, 0, 0, 0, 0];
         // SAFETY: `channels` is the struct that its command expects.
         let _ = unsafe { self.ioctl(libc::SIOCETHTOOL, &mut channels) };
-        (channels[5] + channels[8]).max(1)
+        let [.., rx, tx, _other, combined] = channels;
+        ((rx + combined).max(1), (tx + combined).max(1))
     }
 
     /// Returns whether the NIC strips VLAN tags from received frames.

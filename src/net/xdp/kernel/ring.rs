@@ -10,7 +10,7 @@ use libc::{c_int, off_t, xdp_ring_offset};
 
 use super::check_syscall;
 
-/// The number of entries in each ring. A socket has the same number of frames, so no ring can overflow. Must
+/// The number of entries in each ring. A socket has at most as many frames, so no ring can overflow. Must
 /// be a power of two.
 pub(crate) const RING_SIZE: u32 = 4096;
 
@@ -103,6 +103,11 @@ impl<T: Copy> XskRing<T> {
     #[inline]
     pub(super) fn pending_count(&self) -> u32 {
         self.local_index.wrapping_sub(self.atomic_at(self.offsets.consumer).load(Ordering::Acquire))
+    }
+
+    /// Returns the number of entries that this process has pushed or consumed so far; wraps.
+    pub(super) fn processed_count(&self) -> u32 {
+        self.local_index
     }
 
     /// Returns whether the kernel needs a system call before it processes this ring.

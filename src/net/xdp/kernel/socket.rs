@@ -15,14 +15,30 @@ use socket2::{Domain, Socket, Type};
 
 use super::check_syscall;
 use super::ring::{MmapRegion, RING_SIZE, XskRing};
+use crate::xdp::watchdog::TransmitProgress;
 
 /// The memory per frame in bytes: the minimum that the kernel allows.
 const CHUNK_SIZE: usize = 2048;
+/// The memory per frame in zero-copy mode, in which the NIC receives all traffic into these frames, not only
+/// queries. Intel's 82599 rounds the space after the kernel's headroom down to whole KiB, and would drop frames
+/// over 1,024 bytes with [`CHUNK_SIZE`].
+const ZERO_COPY_CHUNK_SIZE: usize = 2 * CHUNK_SIZE;
+/// The largest MTU for zero-copy mode: 3 KiB, less the Ethernet header, two VLAN tags and the check sequence.
+pub(crate) const ZERO_COPY_MAX_MTU: usize = 3 * 1024 - 26;
 /// The bytes of a chunk that are available for a received frame and its response. The kernel reserves
 /// `XDP_PACKET_HEADROOM` before them.
 pub(crate) const FRAME_CAPACITY: usize = CHUNK_SIZE - 256;
 /// The size of a socket's frame memory, which is locked, in bytes.
 pub(crate) const UMEM_SIZE: usize = RING_SIZE as usize * CHUNK_SIZE;
+
+/// How frames get from the NIC into a socket's memory and back.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum FrameTransfer {
+    /// The kernel copies them. Works with any driver.
+    Copy,
+    /// The NIC accesses the memory directly.
+    ZeroCopy,
+}
 
 /// A received frame. Its holder has exclusive access to its chunk until it returns the frame to the socket.
 #[derive(Debug)]
@@ -42,12 +58,17 @@ pub(crate) struct XdpSocket {
     completion: XskRing<u64>,
     socket: Socket,
     umem: MmapRegion,
+    frame_count: u32,
 }
 
 impl XdpSocket {
-    /// Binds a socket to receive queue `queue` of the interface with index `ifindex`. With `zero_copy`, the
-    /// NIC accesses the frames directly if its driver supports that.
-    pub(crate) fn bind(ifindex: u32, queue: u32, zero_copy: bool) -> io::Result<XdpSocket> {
+    /// Binds a socket to receive queue `queue` of the interface with index `ifindex`. Fails if the driver does
+    /// not support `transfer`.
+    pub(crate) fn bind(ifindex: u32, queue: u32, transfer: FrameTransfer) -> io::Result<XdpSocket> {
+        let (chunk_size, transfer_flag) = match transfer {
+            FrameTransfer::Copy => (CHUNK_SIZE, libc::XDP_COPY),
+            FrameTransfer::ZeroCopy => (ZERO_COPY_CHUNK_SIZE, libc::XDP_ZEROCOPY),
+        };
         let socket = Socket::new(Domain::from(libc::AF_XDP), Type::RAW, None)?;
         // In copy mode, this limits the responses that the NIC has not sent yet.
         let _ = socket.set_send_buffer_size(UMEM_SIZE);
@@ -57,7 +78,7 @@ impl XdpSocket {
         // ones have a field.
         unsafe {
             let mut area: libc::xdp_umem_reg = mem::zeroed();
-            (area.addr, area.len, area.chunk_size) = (umem.start as u64, UMEM_SIZE as u64, CHUNK_SIZE as u32);
+            (area.addr, area.len, area.chunk_size) = (umem.start as u64, UMEM_SIZE as u64, chunk_size as u32);
             set_xdp_option(&socket, libc::XDP_UMEM_REG, &area)?;
         }
         for ring in
@@ -78,13 +99,14 @@ impl XdpSocket {
                 completion: XskRing::map_from_socket(fd, libc::XDP_UMEM_PGOFF_COMPLETION_RING, offsets.cr)?,
                 socket,
                 umem,
+                frame_count: (UMEM_SIZE / chunk_size) as u32,
             }
         };
-        (0..UMEM_SIZE as u64).step_by(CHUNK_SIZE).for_each(|chunk| bound.fill.push(chunk));
+        (0..UMEM_SIZE as u64).step_by(chunk_size).for_each(|chunk| bound.fill.push(chunk));
         bound.fill.publish();
         let address = libc::sockaddr_xdp {
             sxdp_family: libc::AF_XDP as u16,
-            sxdp_flags: libc::XDP_USE_NEED_WAKEUP | if zero_copy { 0 } else { libc::XDP_COPY },
+            sxdp_flags: libc::XDP_USE_NEED_WAKEUP | transfer_flag,
             sxdp_ifindex: ifindex,
             sxdp_queue_id: queue,
             sxdp_shared_umem_fd: 0,
@@ -95,11 +117,12 @@ impl XdpSocket {
         Ok(bound)
     }
 
-    /// Returns whether the NIC reads and writes the frames directly.
-    pub(crate) fn is_zero_copy(&self) -> bool {
-        // SAFETY: the struct is a plain integer.
-        let options = unsafe { get_xdp_option::<libc::xdp_options>(&self.socket, libc::XDP_OPTIONS) };
-        options.is_ok_and(|options| options.flags & libc::XDP_OPTIONS_ZEROCOPY != 0)
+    /// Returns how many frames the kernel has finished sending, and whether others are overdue.
+    pub(crate) fn transmit_progress(&self) -> TransmitProgress {
+        let completed = self.completion.processed_count();
+        // Some drivers report a batch of frames as sent only when the next batch is full.
+        let is_hoarding = self.tx.processed_count().wrapping_sub(completed) > self.frame_count / 2;
+        TransmitProgress { completed, is_backlogged: self.has_pending_tx() || is_hoarding }
     }
 
     /// Returns how many frames the kernel has dropped for lack of buffer space since the socket was created.
