@@ -46,7 +46,9 @@ use crate::dns::zone::tree::{RouteId, SteeredKind};
 ///
 /// `buf` must hold at least [`BUFFER_LEN_MIN`](crate::dns::wire::query::BUFFER_LEN_MIN) bytes, and the
 /// longest response that the transport allows.
-#[inline(always)]
+// Callers use a function pointer. An inline function would be compiled in the crate that creates the pointer,
+// which is optimized for size.
+#[inline(never)]
 pub fn respond(
     snapshot: &Snapshot,
     worker: &mut Worker,
