@@ -575,7 +575,7 @@ proptest! {
         for (index, packet) in packets.iter().enumerate() {
             prefetcher.parse_query(index, &make_buf(packet), packet.len());
         }
-        prefetcher.prefetch(&sim.snapshot.plan, packets.len());
+        prefetcher.prefetch(&sim.snapshot, packets.len());
         for (index, packet) in packets.iter().enumerate() {
             prefetcher.hand_to_worker(index, &mut batched);
             prop_assert_eq!(respond_to(&mut batched, packet), respond_to(&mut single, packet));

@@ -122,6 +122,14 @@ impl SlotAddressSets {
         self.sets.iter().map(|set| &self.bytes[set.offset as usize..][..usize::from(set.len)])
     }
 
+    /// Reads the start of each table into the CPU cache, which covers all of a small cluster's addresses. The
+    /// result only keeps the compiler from optimizing the reads away.
+    #[inline]
+    pub(crate) fn prefetch(&self) -> u8 {
+        let first_len = self.sets.first().map_or(0, |set| set.len as u8);
+        self.set_indices[0] ^ self.set_indices[63] ^ first_len ^ self.bytes.first().unwrap_or(&0)
+    }
+
     /// Returns the addresses in the answer for `slot` (one of 64 equal shares of the clients).
     #[inline]
     pub(crate) fn get(&self, slot: u8) -> AddressSet<'_> {

@@ -181,7 +181,7 @@ fn answer_batch_untapped(
                 prefetch.parse_query(index, buf, len);
             }
         }
-        prefetch.prefetch(&snapshot.plan, received);
+        prefetch.prefetch(snapshot, received);
     });
     if catch_unwind(prefetch_all).is_err() {
         prefetch.discard_parsed(); // the query panics again when it is answered, and is handled there

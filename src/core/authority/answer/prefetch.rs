@@ -1,26 +1,32 @@
 //! Parses all queries of a batch before answering the first, and prefetches the data for their responses.
 //!
 //! With many names or client networks, that data is rarely in the CPU cache. Fetching it takes several
-//! dependent reads: the hash slot of the name, the node, the name and the template, and the client's scope
-//! prefix. This module runs each step for the whole batch, so that the cache misses of one step overlap.
+//! dependent reads: the hash slot of the name, the node, the name and the template; then, for a steered
+//! name, the levels of the prefix map, the client's ranked list, and the first cluster's addresses. This module runs each step for the whole batch, so that the cache misses of one step overlap.
 //!
 //! ```text
 //! parse_query      packet -> ParsedQuery
-//! prefetch         slots | nodes | names, templates | client locations
+//! prefetch         slots | nodes | names, templates, routes | map roots | map nodes | lists | clusters | addresses
 //! hand_to_worker   `respond` uses the parsed query
 //! ```
 
 use std::hint::black_box;
 use std::mem;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 
 use super::worker::{ParsedQuery, Worker};
-use crate::authority::plan::Plan;
+use crate::authority::plan::{Plan, ServiceRoute};
+use crate::authority::snapshot::Snapshot;
 use crate::dns::zone::lookup::{LookupResult, PrefetchHint};
+use crate::steering::client_classes::RankedList;
+use crate::topology::geo::prefix_map::PrefixMap;
 
 /// If names and templates take fewer bytes than this, they stay in a core's caches between batches, and
 /// prefetching costs more than it saves.
 const PREFETCH_THRESHOLD_BYTES: usize = 256 * 1024;
+
+/// The maximum number of client subnets in a batch whose data is prefetched: the size of a UDP batch.
+const MAX_SUBNETS: usize = 32;
 
 /// Holds the parsed queries of a batch, and prefetches the data that their responses need.
 #[derive(Debug)]
@@ -52,16 +58,19 @@ impl BatchPrefetcher {
     /// Prefetches the data for answering the first `count` queries into the CPU cache, if that is worthwhile.
     /// Has no other effect.
     #[inline]
-    pub fn prefetch(&mut self, plan: &Plan, count: usize) {
+    pub fn prefetch(&mut self, snapshot: &Snapshot, count: usize) {
         let has_subnets = mem::take(&mut self.has_subnets);
-        if count > 1 && (has_subnets || plan.zones.memory_bytes() > PREFETCH_THRESHOLD_BYTES) {
-            self.warm_cache(plan, count);
+        if count > 1 && (has_subnets || snapshot.plan.zones.memory_bytes() > PREFETCH_THRESHOLD_BYTES) {
+            self.prefetch_names(&snapshot.plan, count);
+            if has_subnets {
+                self.prefetch_subnets(snapshot, count);
+            }
         }
     }
 
-    /// Runs each step of the name and client subnet lookups for the first `count` queries of the batch, only
-    /// to load their data into the CPU cache.
-    fn warm_cache(&mut self, plan: &Plan, count: usize) {
+    /// Runs each step of the name lookups for the first `count` queries of the batch, only to load their data
+    /// into the CPU cache.
+    fn prefetch_names(&mut self, plan: &Plan, count: usize) {
         let queries = &self.queries[..count];
         let lookups = &mut self.lookups[..count];
         for (parsed, lookup) in queries.iter().zip(&mut *lookups) {
@@ -72,14 +81,43 @@ impl BatchPrefetcher {
         }
         for lookup in &*lookups {
             black_box(plan.zones.prefetch_answer(lookup));
-        }
-        for (parsed, lookup) in queries.iter().zip(&*lookups) {
-            let subnet = parsed.query.edns.as_ref().and_then(|edns| edns.subnet.as_ref());
-            if let (LookupResult::Steered(route), Some(subnet)) = (lookup.result, subnet) {
+            if let LookupResult::Steered(route) = lookup.result {
                 let route = plan.route(route);
-                let client = plan.identify_client(route, Some(subnet), IpAddr::V4(Ipv4Addr::UNSPECIFIED));
-                black_box(plan.map_client(route, &client).list.clusters.first());
+                black_box((route.map, route.counter_offset));
             }
+        }
+    }
+
+    /// Runs each step of steering for those of the first `count` queries that have a client subnet, only to
+    /// load their data into the CPU cache. Assumes the common case, in which the subnet decides and its first
+    /// cluster is up.
+    fn prefetch_subnets(&self, snapshot: &Snapshot, count: usize) {
+        let plan = &*snapshot.plan;
+        let queries = self.queries.iter().zip(&self.lookups[..count]);
+        let mut steered = queries.filter_map(|(parsed, lookup)| SubnetLookup::new(plan, parsed, lookup));
+        let Some(first) = steered.next() else { return };
+        let mut subnets = [first; MAX_SUBNETS];
+        let len = 1 + subnets[1..].iter_mut().zip(steered).map(|(slot, subnet)| *slot = subnet).count();
+        let subnets = &mut subnets[..len];
+        for subnet in &mut *subnets {
+            subnet.found = subnet.prefixes.prefetch_root(subnet.key);
+        }
+        for subnet in &*subnets {
+            black_box(subnet.prefixes.prefetch_node(subnet.found));
+        }
+        for subnet in &mut *subnets {
+            subnet.found = subnet.prefixes.get(subnet.key).0;
+        }
+        for subnet in &mut *subnets {
+            let list = &subnet.lists[subnet.found as usize];
+            black_box(list.is_unlocated);
+            subnet.found = list.clusters.first().map_or(u32::MAX, |cluster| cluster.0.into());
+        }
+        for &SubnetLookup { route, found: cluster, .. } in &*subnets {
+            let Some(pools) = snapshot.pools.get(cluster as usize) else { continue };
+            let Some(pool) = pools.pools.get(usize::from(route.kind)) else { continue };
+            let counter_id = plan.counter_ids.get((route.counter_offset + cluster) as usize).copied();
+            black_box((pool.pool.status, pool.sets.prefetch(), counter_id));
         }
     }
 
@@ -94,5 +132,34 @@ impl BatchPrefetcher {
     #[cold]
     pub fn discard_parsed(&mut self) {
         self.queries.iter_mut().for_each(|parsed| parsed.discard_preparsed());
+    }
+}
+
+/// The progress of prefetching for a query that has a steered name and a client subnet.
+#[derive(Clone, Copy)]
+struct SubnetLookup<'p> {
+    route: &'p ServiceRoute,
+    /// The route's map from addresses of the subnet's family to indexes into `lists`.
+    prefixes: &'p PrefixMap,
+    lists: &'p [RankedList],
+    /// The leading 64 bits of the subnet's address.
+    key: u64,
+    /// The result of the latest step: first the root entry, then the index of the list, then the cluster.
+    found: u32,
+}
+
+impl<'p> SubnetLookup<'p> {
+    /// Starts prefetching for the query `parsed`, whose name probably has the answer in `lookup`. Returns
+    /// `None` unless the name is steered and the query has a client subnet.
+    #[inline]
+    fn new(plan: &'p Plan, parsed: &ParsedQuery, lookup: &PrefetchHint) -> Option<SubnetLookup<'p>> {
+        let LookupResult::Steered(route) = lookup.result else { return None };
+        let route = plan.route(route);
+        let map = &plan.maps[usize::from(route.map)].policy_map;
+        let (prefixes, key) = match parsed.query.edns.as_ref()?.subnet.as_ref()?.address()? {
+            IpAddr::V4(v4) => (&map.v4, u64::from(v4.to_bits()) << 32),
+            IpAddr::V6(v6) => (&map.v6, (v6.to_bits() >> 64) as u64),
+        };
+        Some(SubnetLookup { route, prefixes, lists: &map.lists, key, found: 0 })
     }
 }

@@ -255,6 +255,22 @@ impl PrefixMap {
         }
     }
 
+    /// Reads the root table entry for an address, given as its leading 64 bits, into the CPU cache. Returns
+    /// the argument for [`prefetch_node`](PrefixMap::prefetch_node).
+    #[inline]
+    pub(crate) fn prefetch_root(&self, key: u64) -> u32 {
+        self.root[(key >> 48) as usize].0
+    }
+
+    /// Reads the trie node that `root_entry` points to into the CPU cache. The result only keeps the compiler
+    /// from optimizing the reads away.
+    #[inline]
+    pub(crate) fn prefetch_node(&self, root_entry: u32) -> u32 {
+        // Reading node 0 for a leaf avoids an unpredictable branch.
+        let node = self.nodes.get(RootEntry(root_entry).node_index().unwrap_or(0));
+        node.map_or(0, |node| node.first_run ^ node.run_starts[0][0] ^ node.run_starts[BITMAP_WORDS - 1][1])
+    }
+
     /// Iterates over all prefixes in address order.
     pub(crate) fn prefixes(&self) -> impl Iterator<Item = MappedPrefix> {
         let mut next = Some(0);
