@@ -55,6 +55,19 @@ pub struct PoolHealth {
     pub failed_at: Option<Instant>,
 }
 
+/// Everything about one member that the state of a pool depends on, for the services that use the member.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) struct PoolMemberHealth {
+    /// The member's bit in each mask of [`PoolHealth::check_results`].
+    check_results: [bool; 8],
+    /// The member's bit in each mask of [`PoolHealth::overrides`].
+    overrides: [bool; 3],
+    /// The number of slots that the member has regained, if it is in a slow start.
+    slow_start_slots: Option<u8>,
+    min_nodes: u16,
+    failed_at: Option<Instant>,
+}
+
 /// The state of a pool for one service.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PoolState {
@@ -244,6 +257,44 @@ impl PoolHealth {
         let serving =
             self.check_results.up & self.overrides.eligible_members() & !self.check_results.draining & !slow;
         if self.failed_at.is_some() { u128::MAX } else { !serving }
+    }
+
+    /// Returns all that is known about the cluster's address with index `member` that can affect a service's
+    /// status. The result of [`PoolHealth::state_for_members`] for nodes with one address each changes only
+    /// if this changes for one of them.
+    pub(crate) fn member_health(&self, member: usize) -> PoolMemberHealth {
+        // A new field does not compile until it is considered here. The ignored ones affect only the TTL, or
+        // nodes with several addresses.
+        let PoolHealth {
+            check_results,
+            overrides,
+            slow_starts,
+            min_nodes,
+            failed_at,
+            nodes: _,
+            upcoming: _,
+            suspects: _,
+        } = self;
+        let MemberMasks {
+            up,
+            held_down,
+            mostly_failing,
+            unknown,
+            draining,
+            drilled,
+            regionally_down,
+            regionally_up,
+        } = *check_results;
+        let results =
+            [up, held_down, mostly_failing, unknown, draining, drilled, regionally_down, regionally_up];
+        let has_member = |mask: u128| mask >> member & 1 == 1;
+        PoolMemberHealth {
+            check_results: results.map(has_member),
+            overrides: [overrides.eligible_members(), overrides.drained, overrides.forced_up].map(has_member),
+            slow_start_slots: slow_starts.iter().find(|(bit, _)| has_member(*bit)).map(|(_, slots)| *slots),
+            min_nodes: *min_nodes,
+            failed_at: *failed_at,
+        }
     }
 
     /// Counts the distinct nodes that have an address in `mask`, in which bit n is the cluster's nth address

@@ -2,6 +2,7 @@
 
 mod equivalence;
 mod isolation;
+mod name_groups;
 mod properties;
 mod services;
 mod steered;

@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
 
+use super::change_log::NodeSetChangeLog;
 use super::nodes::{ClusterFootprint, NodeEndpoint, NodeSet};
 use crate::authority::plan::dynamic::DynamicZoneConfig;
 use crate::dns::wire::name::Name;
@@ -25,9 +26,16 @@ pub(crate) struct NameIndex {
     by_endpoint: RedBlackTreeMapSync<(usize, Arc<str>, NodeEndpoint), NodeSets>,
     /// For each footprint, its sets and their total number of names.
     by_footprint: RedBlackTreeMapSync<ClusterFootprint, (NodeSets, usize)>,
+    change_log: NodeSetChangeLog,
 }
 
 impl NameIndex {
+    /// Returns the log of the sets of addresses or load balancers that have recently gained or lost a name by
+    /// DNS UPDATE.
+    pub(crate) fn change_log(&self) -> &NodeSetChangeLog {
+        &self.change_log
+    }
+
     /// Returns the names that clusters registered by DNS UPDATE with exactly the addresses or load balancers
     /// in `nodes`, in ascending order, and their count.
     pub(crate) fn names_with_nodes(&self, nodes: &NodeSet) -> (impl Iterator<Item = &Name> + use<'_>, usize) {
@@ -110,6 +118,7 @@ impl NameIndex {
         if let Some(nodes) = before {
             self.remove_name(name, nodes);
         }
+        self.change_log.record_change(before.into_iter().chain(&after).cloned().collect());
         (after, peak_count != initial_count || peak_count != self.by_endpoint.size())
     }
 

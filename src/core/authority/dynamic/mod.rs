@@ -4,6 +4,7 @@
 //! name_entry  one name: what each writer wrote there, and what clients get
 //! nodes       the nodes that clusters wrote for a name
 //! index       the steered names of a zone, indexed by their nodes
+//! change_log  the sets of nodes that have recently gained or lost names
 //! zone        the names of one zone, and its NSEC or NSEC3 chain
 //! parents     the names between the apex and each writer's records; masked: those that a wildcard would otherwise cover
 //! screening   stored records that are not served: malformed ones, and addresses outside `networks`
@@ -12,6 +13,7 @@
 //! The maps are persistent data structures: a copy shares all but the changed paths with its original. Each
 //! Snapshot therefore has immutable records, and a write takes time logarithmic in the zone's size.
 
+pub(crate) mod change_log;
 pub(crate) mod index;
 pub(crate) mod masked;
 pub(crate) mod name_entry;

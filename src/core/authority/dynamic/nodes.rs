@@ -13,7 +13,7 @@ use crate::topology::cluster::{Cluster, HOST_SEPARATOR, IpFamily, Node, NodeAddr
 const NODE_KEY_LEN_MAX: usize = 63;
 
 /// Identifies a dynamic node within its cluster. Names with equal endpoints share the node and its probes.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NodeEndpoint {
     /// The address; a placeholder if there is a `target`.
     pub ip: IpAddr,
@@ -96,7 +96,7 @@ fn format_key_part<'l>(labels: impl Iterator<Item = &'l [u8]>, len_max: usize) -
 }
 
 /// The service and the nodes of a dynamic name. Names with equal sets get the same answers.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NodeSet {
     /// The service, as an index into [`DynamicZoneConfig::services`].
     pub service: usize,

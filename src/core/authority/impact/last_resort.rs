@@ -4,7 +4,6 @@ use std::collections::{BTreeSet, HashSet};
 
 use super::assignment::{ClientAssignment, assign_slot};
 use crate::authority::snapshot::Snapshot;
-use crate::authority::snapshot::name_groups::collect_name_groups;
 use crate::authority::snapshot::view::ServiceView;
 use crate::steering::choose::PoolStatus;
 use crate::topology::cluster::ClusterId;
@@ -15,13 +14,13 @@ use crate::topology::cluster::ClusterId;
 pub fn find_last_resort_clusters(snapshot: &Snapshot) -> BTreeSet<ClusterId> {
     let plan = &*snapshot.plan;
     let (mut clusters, mut seen) = (BTreeSet::new(), HashSet::new());
-    for route in &plan.routes {
+    for route in plan.distinct_routes() {
         let is_configured_service = route.is_steering() && plan.dynamic_config(route.zone).is_none();
         if is_configured_service && seen.insert(plan.choice_key(route)) {
             add_drained_choices(snapshot.service_view(route), &mut clusters);
         }
     }
-    for group in collect_name_groups(&[snapshot]).iter().filter(|group| group.is_impaired) {
+    for group in snapshot.name_groups().all.iter().filter(|group| group.is_impaired) {
         add_drained_choices(group.service_view(snapshot), &mut clusters);
     }
     clusters

@@ -23,13 +23,15 @@ impl Plan {
     /// or zero if there are none. The TTL of a service that may select a CDN counts twice, because its CNAME
     /// is cached too.
     pub fn max_ttl_for_cluster(&self, id: ClusterId) -> Duration {
-        self.routes_to_cluster(id).map(ServiceRoute::cache_time).max().unwrap_or_default()
+        let routes = self.distinct_routes().filter(self.route_filter_for_cluster(id));
+        routes.map(ServiceRoute::cache_time).max().unwrap_or_default()
     }
 
     /// Returns whether Content Steering can send video players to the cluster, which needs a hostname for it:
     /// the zone of one of its services has the name `<cluster>.<zone>`.
     pub(crate) fn has_pathway_to_cluster(&self, id: ClusterId) -> bool {
-        let steering_routes = self.routes_to_cluster(id).filter(|route| route.is_steering());
+        let routes = self.routes.iter().filter(self.route_filter_for_cluster(id));
+        let steering_routes = routes.filter(|route| route.is_steering());
         let zones: BTreeSet<u32> = steering_routes.map(|route| route.zone).collect();
         let label = self.inventory.cluster(id).key.as_bytes();
         zones
@@ -38,12 +40,10 @@ impl Plan {
             .any(|name| self.zones.has_exact_name(&QueryName::from_wire(name.as_wire())))
     }
 
-    /// Iterates over the services that may choose the cluster, by policy or as their fallback. Yields one
-    /// route (compiled steering settings) per service and address family.
-    fn routes_to_cluster(&self, id: ClusterId) -> impl Iterator<Item = &ServiceRoute> {
+    /// Returns a predicate for the routes (one per service and address family) that may choose the cluster, by
+    /// policy or as their fallback.
+    pub(super) fn route_filter_for_cluster(&self, id: ClusterId) -> impl Fn(&&ServiceRoute) -> bool + use<> {
         let may_choose: Vec<bool> = self.maps.iter().map(|map| map.candidates.contains(&id)).collect();
-        self.routes.iter().filter(move |route| {
-            may_choose[usize::from(route.map)] || route.all_down.fallback_cluster() == Some(id)
-        })
+        move |route| may_choose[usize::from(route.map)] || route.all_down.fallback_cluster() == Some(id)
     }
 }

@@ -4,6 +4,7 @@ pub mod access;
 mod cache_time;
 mod client_lookup;
 mod detection_deadlines;
+mod distinct_routes;
 pub mod dynamic;
 pub mod input;
 mod json;
@@ -65,6 +66,8 @@ pub struct Plan {
     pub zone_versions: Vec<Option<Arc<ZoneVersion>>>,
     /// How each service is answered in each family, indexed by [`RouteId`].
     pub routes: Vec<ServiceRoute>,
+    /// One of each set of equivalent routes; see [`Plan::distinct_routes`].
+    pub distinct_route_ids: Vec<RouteId>,
     /// Answers computed at query time, other than one cluster's addresses at a service's name; indexed by
     /// [`BindingId`].
     pub computed_answers: Vec<ComputedAnswer>,
@@ -191,7 +194,7 @@ pub struct ChoiceKey {
 const FAMILY_DOWN_TTL_SECS: u32 = 5;
 
 /// What a route decides.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum RouteRole {
     /// The cluster whose addresses clients get.
     Addresses,
@@ -494,7 +497,7 @@ impl Plan {
         });
         let mut targets = build_targets(&inventory, &checks, pairs);
         configure_external_targets(&mut targets, &inventory, &services, &policies, &settings.resolvers);
-        Ok(Plan {
+        let plan = Plan {
             zones: Arc::new(CompiledZones::new(records, settings.extras)?),
             zone_versions: vec![None; served.len()],
             apexes,
@@ -506,6 +509,7 @@ impl Plan {
             zone_counter_ids: vec![ZoneCounterId::OTHER; served.len()],
             served_zones: served,
             routes,
+            distinct_route_ids: Vec::new(),
             services,
             policies,
             inventory,
@@ -517,7 +521,8 @@ impl Plan {
             balance,
             settings,
             signing: Arc::default(),
-        })
+        };
+        Ok(Plan { distinct_route_ids: plan.find_distinct_routes(), ..plan })
     }
 }
 

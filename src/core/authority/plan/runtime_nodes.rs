@@ -6,9 +6,7 @@
 
 use std::sync::Arc;
 
-use super::{
-    AddressAssignment, NO_GROUP, Plan, RouteRole, ServiceRoute, build_serve_all_sets, build_service_groups,
-};
+use super::{AddressAssignment, NO_GROUP, Plan, RouteRole, build_serve_all_sets, build_service_groups};
 use crate::health::target::{NamedHost, ProbeTarget, build_targets};
 use crate::steering::node_assignment::AssignmentCache;
 use crate::topology::cluster::{ClusterId, IpFamily, Node};
@@ -65,14 +63,9 @@ impl Plan {
             IpFamily::ALL.map(|family| AddressAssignment::new(cluster, family, &AssignmentCache::new()));
         self.serve_all[index] =
             build_serve_all_sets(&self.assignments[index..=index], &self.pool_kinds).concat();
-        let may_choose: Vec<bool> = self.maps.iter().map(|map| map.candidates.contains(&id)).collect();
-        let uses_cluster = |route: &&ServiceRoute| {
-            may_choose[usize::from(route.map)] || route.all_down.fallback_cluster() == Some(id)
-        };
         let checks = self
-            .routes
-            .iter()
-            .filter(uses_cluster)
+            .distinct_routes()
+            .filter(self.route_filter_for_cluster(id))
             .filter_map(|route| self.pool_kind(route).effective_check(cluster));
         let mut cluster_targets =
             build_targets(&self.inventory, &self.checks, checks.map(|check| (id, check)));

@@ -23,7 +23,7 @@ pub(super) fn forecast_within_ttl(
     if transitions.is_empty() {
         return (Vec::new(), None);
     }
-    let longest_ttl_secs = plan.routes.iter().map(|route| route.ttl_secs).max().unwrap_or(0);
+    let longest_ttl_secs = plan.distinct_routes().map(|route| route.ttl_secs).max().unwrap_or(0);
     let lookahead = Duration::from_secs(longest_ttl_secs.into()) + LOOKAHEAD_MARGIN;
     let near_count = transitions.partition_point(|(instant, _)| *instant <= now + lookahead);
     let (near, far) = transitions.split_at(near_count);

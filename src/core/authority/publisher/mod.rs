@@ -33,6 +33,7 @@ use self::spare_capacity::{SpareCapacity, mostly_failing_clusters};
 use crate::authority::dynamic::DynamicZones;
 use crate::authority::plan::Plan;
 use crate::authority::plan::input::GitCommit;
+use crate::authority::snapshot::name_groups::NameGroupCache;
 use crate::authority::snapshot::{ClusterPools, Snapshot};
 use crate::dns::dnssec::signer::SigningState;
 use crate::dns::dynamic::journal::RecordJournal;
@@ -131,6 +132,8 @@ pub struct Publisher {
     acme_challenges: Arc<ChallengeStore>,
     /// The records of dynamic zones.
     dynamic: Arc<DynamicZones>,
+    /// The groups of dynamic names, which the readers of all snapshots share and update.
+    name_group_cache: Arc<NameGroupCache>,
     /// Dynamic names that keep replaced addresses until the new ones have been probed.
     replacements: PendingReplacements,
     /// The nodes that clusters have from their inventories.
@@ -222,6 +225,7 @@ impl Publisher {
             reranking: Arc::default(),
             acme_challenges: Arc::default(),
             dynamic,
+            name_group_cache: Arc::default(),
             replacements: PendingReplacements::new(),
             memberships: PublisherMemberships::default(),
             dirty: BTreeSet::new(),
@@ -329,6 +333,7 @@ impl Publisher {
             rank_adjustments: reranking,
             acme_challenges,
             dynamic: Arc::clone(&self.dynamic),
+            name_group_cache: Arc::clone(&self.name_group_cache),
             isolated_since,
             connectivity_loss: self.connectivity_loss.clone(),
             isolated: self.isolated_families(),

@@ -198,6 +198,7 @@ impl Publisher {
             rank_adjustments: Arc::clone(&self.reranking),
             acme_challenges: Arc::clone(&self.acme_challenges),
             dynamic: Arc::clone(&self.dynamic),
+            name_group_cache: Arc::default(),
             scheduled: Vec::new(),
             expired: Vec::new(),
             signing: Arc::clone(&self.signing),

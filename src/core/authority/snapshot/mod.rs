@@ -1,5 +1,6 @@
 //! The Snapshot: a Plan combined with the health status at one instant.
 
+mod name_classifier;
 pub mod name_groups;
 mod outage;
 mod spread;
@@ -10,6 +11,7 @@ use std::time::Instant;
 
 use arc_swap::ArcSwap;
 
+use self::name_groups::NameGroupCache;
 use self::outage::OutageContext;
 use crate::authority::dynamic::DynamicZones;
 use crate::authority::dynamic::nodes::NodeSet;
@@ -198,6 +200,8 @@ pub struct Snapshot {
     pub acme_challenges: Arc<ChallengeStore>,
     /// The records of dynamic zones. Empty if only the configuration is being evaluated.
     pub dynamic: Arc<DynamicZones>,
+    /// The groups of the names in `dynamic`, computed on demand. Responses do not depend on them.
+    pub name_group_cache: Arc<NameGroupCache>,
     /// Since when the server has considered itself isolated. Verdicts are frozen meanwhile.
     pub isolated_since: Option<Instant>,
     /// Why probes cannot leave this server, if that is the reason for its isolation.
@@ -280,6 +284,21 @@ impl Snapshot {
         let (pools, all_down) = (pools.collect(), vec![false; plan.groups.len()]);
         let (zone_versions, signing) = (plan.zone_versions.clone(), Arc::clone(&plan.signing));
         Snapshot { plan, pools, all_down, zone_versions, signing, ..Snapshot::default() }
+    }
+
+    /// Returns, for each cluster and each kind of pool (a health check in one address family), whether the sets
+    /// of addresses that it answers with differ from those in `previous`, an earlier snapshot of the same
+    /// configuration. All differ if there is no earlier snapshot.
+    pub fn find_changed_pools(&self, previous: Option<&Snapshot>) -> Vec<Vec<bool>> {
+        let clusters = self.pools.iter().enumerate().map(|(cluster, pools)| {
+            let is_changed = |(kind, pool): (usize, &PoolSnapshot)| {
+                previous.map(|previous| &previous.pools[cluster]).is_none_or(|old| {
+                    !Arc::ptr_eq(old, pools) && !old.pools[kind].sets.iter_sets().eq(pool.sets.iter_sets())
+                })
+            };
+            pools.pools.iter().enumerate().map(is_changed).collect()
+        });
+        clusters.collect()
     }
 
     /// Returns the dynamic records of the zone with this index, or `None` if the zone is not dynamic.

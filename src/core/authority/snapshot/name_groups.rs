@@ -1,20 +1,21 @@
 //! Groups the names of dynamic zones by the state of their clusters, so that each group can be evaluated like
 //! one service.
 //!
-//! The work grows with the number of footprints, and with the number of distinct node sets that contain an
-//! impaired node. It does not depend on the number of names.
+//! Alerts, status, history and traffic shares all need the groups of the current Snapshot. They share them
+//! through a [`NameGroupCache`], which examines only the node sets whose names or health have changed.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, Weak};
 
 use super::Snapshot;
-use super::view::{ClusterState, ServiceView};
-use crate::authority::dynamic::index::NameIndex;
-use crate::authority::dynamic::nodes::{ClusterFootprint, NodeEndpoint, NodeSet};
-use crate::authority::plan::ServiceRoute;
-use crate::authority::plan::dynamic::{DynamicService, DynamicZoneConfig};
+use super::name_classifier::{NameClassifier, ZoneHealthView};
+use super::view::ServiceView;
+use crate::authority::dynamic::nodes::{NodeEndpoint, NodeSet};
+use crate::authority::plan::{Plan, ServiceRoute};
+use crate::base::lock::lock_ignore_poison;
+use crate::base::metrics::Counter;
 use crate::dns::wire::name::Name;
-use crate::topology::cluster::{ClusterId, IpFamily};
+use crate::topology::cluster::ClusterId;
 
 /// Number of names that a group lists; the rest are only counted.
 pub(crate) const LISTED_NAMES_MAX: usize = 3;
@@ -59,184 +60,106 @@ pub(crate) fn first_name_and_remainder<'g>(
 /// group can be evaluated once. The names in a group behave the same in each of `snapshots`, which must share
 /// one `Plan` (compiled configuration) and the same records.
 pub fn collect_name_groups(snapshots: &[&Snapshot]) -> Vec<NameGroup> {
-    let mut groups = Vec::new();
-    for zone in zone_groupers(snapshots) {
-        let impaired =
-            zone.find_node_sets(None, |service, id, endpoint| zone.is_impaired(service, id, endpoint));
-        let mut counts: BTreeMap<ClusterFootprint, usize> = BTreeMap::new();
-        for ((footprint, _), merged_names) in zone.merge_by_state(&impaired) {
-            *counts.entry(footprint).or_default() += merged_names.count;
-            groups.extend(zone.build_groups(&merged_names, true));
-        }
-        for (footprint, sets, count) in zone.index.footprints() {
-            let mut healthy =
-                sets.filter(|nodes| !impaired.contains(nodes)).take(LISTED_NAMES_MAX).peekable();
-            let Some(mut merged_names) = healthy.peek().map(|nodes| EquivalentNames::new(nodes)) else {
-                continue;
-            };
-            healthy.for_each(|nodes| merged_names.add_names(nodes, zone.index));
-            merged_names.count = count - counts.get(footprint).copied().unwrap_or(0);
-            groups.extend(zone.build_groups(&merged_names, false));
+    match snapshots {
+        [] => Vec::new(),
+        [snapshot] => snapshot.name_groups().all.clone(),
+        _ => {
+            let mut state = NameGroupingState::default();
+            state.update(snapshots);
+            Arc::unwrap_or_clone(state.groups).all
         }
     }
-    groups
 }
 
-/// Returns the names registered by DNS UPDATE that use `node` of `cluster`, in the node's address family.
-/// Names that send their clients to the same clusters form one group.
-pub(crate) fn name_groups_using_node(
-    snapshot: &Snapshot,
-    cluster: ClusterId,
-    node: &NodeEndpoint,
-) -> Vec<NameGroup> {
-    let mut groups = Vec::new();
-    for zone in zone_groupers(&[snapshot]) {
-        let sets = zone.find_node_sets(Some(cluster), |_, _, endpoint| endpoint == node);
-        groups.extend(
-            zone.merge_by_state(&sets)
-                .values()
-                .flat_map(|merged_names| zone.build_groups(merged_names, true)),
-        );
+/// The steered names of all dynamic zones, in groups.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct NameGroups {
+    /// The groups.
+    pub(crate) all: Vec<NameGroup>,
+    /// For each node, the names that point to it and cannot rely on its cluster, if there are any.
+    pub(crate) by_failed_node: BTreeMap<(ClusterId, NodeEndpoint), NamesLosingCluster>,
+}
+
+/// The dynamic names that point to one node and can no longer rely on its cluster, because their nodes there
+/// are not up or fail most of their probes.
+#[derive(Clone, Debug)]
+pub(crate) struct NamesLosingCluster {
+    /// The lowest of the names.
+    pub(crate) first_name: Name,
+    /// The number of names; at least one.
+    pub(crate) count: usize,
+    /// The groups that the names belong to in the node's address family, as indexes into
+    /// [`NameGroups::all`].
+    pub(crate) group_indexes: Vec<usize>,
+}
+
+/// The name groups that were last computed, shared by all Snapshots that a server publishes.
+///
+/// It is valid for any Snapshot, older or newer, because it first compares that with the last one. Its lock
+/// can be held for a while, so neither the query path nor the publishing task may use it. Simulated Snapshots
+/// have their own.
+#[derive(Debug, Default)]
+pub struct NameGroupCache {
+    state: Mutex<NameGroupingState>,
+    examined_sets: Counter,
+}
+
+impl NameGroupCache {
+    /// Returns how many times a set of nodes (the addresses behind a dynamic name) has been examined to keep
+    /// the groups of names up to date, as a measure of the work done.
+    pub fn examined_set_count(&self) -> u64 {
+        self.examined_sets.count()
     }
-    groups.retain(|group| group.route.family == node.family());
-    groups
 }
 
-/// The steered names of one dynamic zone, as seen in one or more Snapshots.
-struct ZoneNameGrouper<'s> {
-    /// Never empty.
-    snapshots: &'s [&'s Snapshot],
-    config: &'s DynamicZoneConfig,
-    index: &'s NameIndex,
-}
-
-/// Returns, for each dynamic (DNS UPDATE) zone, a helper that groups the zone's names by the health of their
-/// clusters, so that each group can be evaluated once. `snapshots` are the serving states being compared; the
-/// zones come from the first.
-fn zone_groupers<'s>(snapshots: &'s [&'s Snapshot]) -> impl Iterator<Item = ZoneNameGrouper<'s>> {
-    snapshots.first().into_iter().flat_map(move |first| {
-        (0..first.plan.served_zones.len() as u32).filter_map(move |zone| {
-            Some(ZoneNameGrouper {
-                snapshots,
-                config: first.plan.dynamic_config(zone)?,
-                index: first.dynamic_zone(zone)?.index(),
-            })
-        })
-    })
-}
-
-/// Names that behave the same in both address families.
-struct EquivalentNames<'s> {
-    nodes: &'s Arc<NodeSet>,
-    names: BTreeSet<&'s Name>,
-    count: usize,
-}
-
-impl<'s> EquivalentNames<'s> {
-    /// Creates an empty group for names registered by DNS UPDATE that send their clients to the same
-    /// clusters. `nodes`, the servers behind one of the names, represents the group.
-    fn new(nodes: &'s Arc<NodeSet>) -> EquivalentNames<'s> {
-        EquivalentNames { nodes, names: BTreeSet::new(), count: 0 }
+impl Snapshot {
+    /// Returns the steered names of all dynamic zones, grouped so that the names of a group send their clients
+    /// to the same clusters. Examines only what has changed since the last call for any Snapshot of this
+    /// server.
+    pub(crate) fn name_groups(&self) -> Arc<NameGroups> {
+        let cache = &self.name_group_cache;
+        let mut guard = lock_ignore_poison(&cache.state);
+        // A panic must not leave a partly updated state behind.
+        let mut state = std::mem::take(&mut *guard);
+        cache.examined_sets.add(state.update(&[self]) as u64);
+        *guard = state;
+        Arc::clone(&guard.groups)
     }
+}
 
-    /// Adds to this group the names that were registered by DNS UPDATE with exactly these `nodes` (servers),
-    /// according to `index`. Counts all of them, but keeps only the first `LISTED_NAMES_MAX` for display.
-    fn add_names(&mut self, nodes: &NodeSet, index: &'s NameIndex) {
-        let (names, count) = index.names_with_nodes(nodes);
-        self.names.extend(names.take(LISTED_NAMES_MAX));
-        while self.names.len() > LISTED_NAMES_MAX {
-            self.names.pop_last();
+/// The name groups, and the data from which they are updated.
+#[derive(Debug, Default)]
+struct NameGroupingState {
+    /// The classifier of each dynamic zone, by apex.
+    zones: BTreeMap<Name, NameClassifier>,
+    /// The Plan whose routes `groups` contains. A weak reference does not keep an old Plan in memory.
+    plan: Weak<Plan>,
+    groups: Arc<NameGroups>,
+}
+
+impl NameGroupingState {
+    /// Updates the groups of dynamic names to the records and node health in `snapshots`, which must not be
+    /// empty and must share one compiled configuration and the same records. Returns the number of node sets
+    /// that were examined.
+    fn update(&mut self, snapshots: &[&Snapshot]) -> usize {
+        let plan = &snapshots[0].plan;
+        let zone_indexes = 0..plan.served_zones.len() as u32;
+        let views: Vec<_> = zone_indexes.filter_map(|zone| ZoneHealthView::new(snapshots, zone)).collect();
+        let mut previous = std::mem::take(&mut self.zones);
+        let (mut examined_count, mut has_changed) = (0, self.plan.as_ptr() != Arc::as_ptr(plan));
+        for view in &views {
+            let reusable = previous.remove(view.origin).and_then(|last| last.prepare_update(view));
+            has_changed |= reusable.is_none();
+            let (mut classifier, changed_sets) =
+                reusable.unwrap_or_else(|| (NameClassifier::new(view), Vec::new()));
+            examined_count += classifier.update(view, &changed_sets);
+            self.zones.insert(view.origin.clone(), classifier);
         }
-        self.count += count;
-    }
-}
-
-impl<'s> ZoneNameGrouper<'s> {
-    /// Searches the servers that were registered by DNS UPDATE for the zone's names. Returns each `NodeSet`
-    /// (all servers behind one name) that has an address or load balancer that `predicate` accepts. Considers
-    /// only those in `cluster`, or those in all clusters if it is `None`.
-    fn find_node_sets(
-        &self,
-        cluster: Option<ClusterId>,
-        predicate: impl Fn(&DynamicService, ClusterId, &NodeEndpoint) -> bool,
-    ) -> BTreeSet<&'s Arc<NodeSet>> {
-        let mut found = BTreeSet::new();
-        for (index, service) in self.config.services.iter().enumerate() {
-            for (key, id) in service.clusters.iter().filter(|(_, id)| cluster.is_none_or(|only| only == *id))
-            {
-                let matching = self
-                    .index
-                    .service_endpoints(index, key)
-                    .filter(|(endpoint, _)| predicate(service, *id, endpoint));
-                found.extend(matching.flat_map(|(_, sets)| sets));
-            }
+        if has_changed || examined_count > 0 || !previous.is_empty() {
+            let mut groups = NameGroups::default();
+            views.iter().for_each(|view| self.zones[view.origin].append_groups(view, &mut groups));
+            (self.plan, self.groups) = (Arc::downgrade(plan), Arc::new(groups));
         }
-        found
-    }
-
-    /// Returns whether `endpoint`, an address or load balancer that cluster `id` registered by DNS UPDATE, is
-    /// not fully healthy for some client in any of the snapshots being compared. Also `true` if it is not
-    /// served because the cluster has too many addresses.
-    fn is_impaired(&self, service: &DynamicService, id: ClusterId, endpoint: &NodeEndpoint) -> bool {
-        let member = endpoint.member_index(self.snapshots[0].plan.inventory.cluster(id));
-        let (Some(member), Some(route)) = (member, self.service_route(service, endpoint.family())) else {
-            return true;
-        };
-        self.snapshots.iter().flat_map(|snapshot| snapshot.all_regional_pools()).any(|pools| {
-            let health = pools[usize::from(id.0)].pools[usize::from(route.kind)].health.as_ref();
-            health.is_none_or(|health| health.impaired_members() >> member & 1 == 1)
-        })
-    }
-
-    /// Groups the names registered by DNS UPDATE for these `sets` of nodes (servers), so that each group can
-    /// be evaluated once. Names are grouped if they have the same service, clusters and address families, and
-    /// the same health state in each of those clusters.
-    fn merge_by_state(
-        &self,
-        sets: &BTreeSet<&'s Arc<NodeSet>>,
-    ) -> BTreeMap<(ClusterFootprint, Vec<ClusterState>), EquivalentNames<'s>> {
-        let mut merged = BTreeMap::new();
-        for &nodes in sets {
-            let (footprint, mut states) = (nodes.footprint(), Vec::new());
-            let service = &self.config.services[nodes.service];
-            for (key, family) in &footprint.pools {
-                let (Some(id), Some(route)) =
-                    (service.cluster_for_writer(key), self.service_route(service, *family))
-                else {
-                    continue;
-                };
-                for snapshot in self.snapshots {
-                    let view = ServiceView { snapshot, route, nodes: Some(nodes) };
-                    states.extend(snapshot.all_regional_pools().map(|pools| view.cluster_state(pools, id)));
-                }
-            }
-            merged
-                .entry((footprint, states))
-                .or_insert_with(|| EquivalentNames::new(nodes))
-                .add_names(nodes, self.index);
-        }
-        merged
-    }
-
-    /// Converts `merged_names`, names registered by DNS UPDATE that send their clients to the same clusters,
-    /// into one `NameGroup` per address family in which they have nodes. `is_impaired` marks groups with a
-    /// node that is not fully healthy.
-    fn build_groups(&self, merged_names: &EquivalentNames<'_>, is_impaired: bool) -> Vec<NameGroup> {
-        let service = &self.config.services[merged_names.nodes.service];
-        let families = IpFamily::ALL.into_iter().filter(|family| merged_names.nodes.has_family(*family));
-        let group = |route: &ServiceRoute| NameGroup {
-            route: *route,
-            nodes: Arc::clone(merged_names.nodes),
-            names: merged_names.names.iter().copied().cloned().collect(),
-            count: merged_names.count,
-            is_impaired,
-        };
-        families.filter_map(|family| self.service_route(service, family)).map(group).collect()
-    }
-
-    /// Returns the route (the compiled steering settings for one address family) of a dynamic zone's
-    /// `service` for `family`, if it has one. Uses the first of the snapshots being compared.
-    fn service_route(&self, service: &DynamicService, family: IpFamily) -> Option<&'s ServiceRoute> {
-        Some(self.snapshots[0].plan.route(service.routes[family as usize]?))
+        examined_count
     }
 }

@@ -8,6 +8,7 @@ use super::condition::{AlertCondition, AlertKey, AlertKind, AlertLabel, sanitize
 use super::viewer_impact::{ViewerImpact, ViewerImpactAnalyzer};
 use crate::authority::snapshot::Snapshot;
 use crate::authority::snapshot::name_groups::{NameGroup, first_name_and_remainder};
+use crate::dns::wire::name::Name;
 use crate::topology::cluster::IpFamily;
 
 /// Returns an alert condition for each dynamic zone and address family with names that leave some clients
@@ -17,14 +18,14 @@ pub(super) fn names_down_conditions(
     analyzer: &ViewerImpactAnalyzer<'_>,
     unix_time: Duration,
 ) -> Vec<AlertCondition> {
-    let mut by_zone: BTreeMap<(u32, IpFamily), Vec<&(NameGroup, ViewerImpact)>> = BTreeMap::new();
+    let mut by_zone: BTreeMap<(u32, IpFamily), Vec<(&NameGroup, ViewerImpact)>> = BTreeMap::new();
     for down in analyzer.names_down() {
         by_zone.entry((down.0.route.zone, down.0.route.family)).or_default().push(down);
     }
-    let condition = |((zone, family), down): ((u32, IpFamily), Vec<&(NameGroup, ViewerImpact)>)| {
+    let condition = |((zone, family), down): ((u32, IpFamily), Vec<(&NameGroup, ViewerImpact)>)| {
         let origin = snapshot.plan.served_zones[zone as usize].origin.to_string();
         let labels = vec![(AlertLabel::Zone, origin.into()), (AlertLabel::Family, family.label().into())];
-        let (names, verb) = format_names_subject(down.iter().map(|(group, _)| group));
+        let (names, verb) = format_names_subject(down.iter().map(|(group, _)| *group));
         let is_by_rule = down.iter().any(|(_, impact)| impact.is_caused_by_rule());
         let allowed = if is_by_rule { " that the affected clients are allowed to use" } else { "" };
         AlertCondition {
@@ -91,6 +92,12 @@ pub(super) fn format_names_subject<'g>(
     groups: impl IntoIterator<Item = &'g NameGroup>,
 ) -> (String, &'static str) {
     let Some((first, others)) = first_name_and_remainder(groups) else { return ("no name".into(), "has") };
+    format_name_and_others(first, others)
+}
+
+/// Formats the domain name `first` and the number of `others` as the subject of an alert's sentence, such as
+/// "app.example.com and 2 other names". Also returns the matching verb, "has" or "have".
+pub(super) fn format_name_and_others(first: &Name, others: usize) -> (String, &'static str) {
     let first = first.to_string();
     let first = first.trim_end_matches('.');
     match others {

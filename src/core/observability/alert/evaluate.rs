@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use super::condition::{
     AffectedCluster, AffectedRegion, AlertCondition, AlertKey, AlertKind, AlertLabel, sanitize_line,
 };
-use super::dynamic_names::{format_names_subject, incomplete_ipv6_conditions, names_down_conditions};
+use super::dynamic_names::{format_name_and_others, incomplete_ipv6_conditions, names_down_conditions};
 use super::failback::pending_failback_conditions;
 use super::isolation::isolation_condition;
 use super::message::format_date;
@@ -481,9 +481,12 @@ fn node_condition(
         AlertKind::NodePartlyFailing => ", but remains in rotation because too few other nodes are healthy",
         _ => "",
     };
-    let names_note = match &analyzer.names_losing_cluster(pool.id, member.node)[..] {
-        [] => String::new(),
-        groups => format!(", so {} can no longer use this cluster", format_names_subject(groups).0),
+    let names_note = match analyzer.names_losing_cluster(pool.id, member.node) {
+        None => String::new(),
+        Some(names) => {
+            let (subject, _) = format_name_and_others(&names.first_name, names.count - 1);
+            format!(", so {subject} can no longer use this cluster")
+        }
     };
     let target = pool.cluster.target.as_ref().or_else(|| member.node.addresses.first()?.target.as_ref());
     let (node, address) =

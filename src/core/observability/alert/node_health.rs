@@ -80,7 +80,7 @@ pub(super) type EvaluationKey = (ClusterId, CheckId, IpFamily);
 /// setting) make no choice and are not included.
 fn used_pool_keys(plan: &Plan) -> BTreeSet<EvaluationKey> {
     let groups = plan.groups.iter().flat_map(|group| group.candidates.iter().map(|id| (*id, group.kind)));
-    let steering = plan.routes.iter().filter(|route| route.is_steering());
+    let steering = plan.distinct_routes().filter(|route| route.is_steering());
     let fallbacks = steering.filter_map(|route| Some((route.all_down.fallback_cluster()?, route.kind)));
     let keys = groups.chain(fallbacks).filter_map(|(id, kind)| {
         let kind = &plan.pool_kinds[usize::from(kind)];

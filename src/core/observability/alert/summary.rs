@@ -17,6 +17,7 @@ use super::manager::AlertStage;
 use super::message::format_rfc3339;
 use super::notification::Alert;
 use super::viewer_impact::{ViewerImpact, ViewerImpactAnalyzer};
+use crate::authority::snapshot::name_groups::NameGroup;
 use crate::authority::snapshot::{Snapshot, TargetState};
 use crate::health::verdict::Verdict;
 use crate::topology::cluster::{IpFamily, OverrideKind};
@@ -212,7 +213,7 @@ impl SummaryContext<'_> {
                     let origin = &self.snapshot.plan.served_zones[group.route.zone as usize].origin;
                     *viewers == worst && origin.to_string() == problem.label(AlertLabel::Zone)
                 });
-                let groups: Vec<_> = down.map(|(group, _)| group).collect();
+                let groups: Vec<&NameGroup> = down.map(|(group, _)| group).collect();
                 // Names that are down in both families must count once.
                 let family = groups
                     .iter()

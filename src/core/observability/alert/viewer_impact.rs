@@ -1,7 +1,8 @@
 //! Determines how an alert condition affects viewers.
 
 use std::cell::OnceCell;
-use std::collections::{HashMap, HashSet};
+use std::collections::HashSet;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
@@ -9,9 +10,9 @@ use super::condition::{AlertKey, AlertKind, AlertLabel};
 use super::failover_targets::FailoverTargets;
 use super::overridden;
 use crate::authority::dynamic::nodes::NodeEndpoint;
-use crate::authority::plan::{ChoiceKey, ClientMapping, ServiceGroup, ServiceRoute};
+use crate::authority::plan::{ClientMapping, ServiceGroup};
 use crate::authority::snapshot::Snapshot;
-use crate::authority::snapshot::name_groups::{NameGroup, collect_name_groups, name_groups_using_node};
+use crate::authority::snapshot::name_groups::{NameGroup, NameGroups, NamesLosingCluster};
 use crate::authority::snapshot::view::ServiceView;
 use crate::health::verdict::Verdict;
 use crate::steering::choose::{ChoiceReason, NoClusterReason, PoolStatus, choose_cluster};
@@ -164,9 +165,9 @@ pub struct ViewerImpactAnalyzer<'s> {
     /// The nodes that an override forces up, as (cluster key, node key).
     forced_up: HashSet<(&'s str, &'s str)>,
     /// All dynamic names.
-    dynamic_names: Vec<NameGroup>,
-    /// The dynamic names that leave some viewers without a healthy address, each with its impact.
-    names_down: Vec<(NameGroup, ViewerImpact)>,
+    dynamic_names: Arc<NameGroups>,
+    /// For each group of `dynamic_names`, the impact if it leaves some viewers without a healthy address.
+    name_impacts: Vec<Option<ViewerImpact>>,
 }
 
 impl<'s> ViewerImpactAnalyzer<'s> {
@@ -181,27 +182,23 @@ impl<'s> ViewerImpactAnalyzer<'s> {
             });
             forced.map(|(node, _)| (&*cluster.key, &*node.key))
         });
-        let (forced_up, dynamic_names) = (nodes.collect(), collect_name_groups(&[snapshot]));
-        let down =
-            |group: &NameGroup| dynamic_names_impact(snapshot, group).map(|impact| (group.clone(), impact));
-        let names_down = dynamic_names.iter().filter_map(down).collect();
+        let (forced_up, dynamic_names) = (nodes.collect(), snapshot.name_groups());
+        let name_impacts =
+            dynamic_names.all.iter().map(|group| dynamic_names_impact(snapshot, group)).collect();
         ViewerImpactAnalyzer {
             snapshot,
             group_impacts: OnceCell::new(),
             failover_targets: OnceCell::new(),
             forced_up,
             dynamic_names,
-            names_down,
+            name_impacts,
         }
     }
 
     /// Returns how current node failures affect the viewers (end users) of each service group, a set of
     /// services that are always down together. Computes this on first use.
     fn group_impacts(&self) -> &[ViewerImpact] {
-        let indices = 0..self.snapshot.plan.groups.len();
-        self.group_impacts.get_or_init(|| {
-            indices.map(|group_index| compute_group_impact(self.snapshot, group_index)).collect()
-        })
+        self.group_impacts.get_or_init(|| compute_group_impacts(self.snapshot))
     }
 
     /// Returns how current node failures affect the viewers (end users) of the service group at
@@ -218,28 +215,20 @@ impl<'s> ViewerImpactAnalyzer<'s> {
     /// Returns all names in dynamic (RFC 2136) zones whose answers depend on the client and on node health,
     /// grouped so that the names of a group send their clients to the same clusters in one address family.
     pub(super) fn dynamic_names(&self) -> &[NameGroup] {
-        &self.dynamic_names
+        &self.dynamic_names.all
     }
 
     /// Returns the groups of names in dynamic (RFC 2136) zones that leave some viewers (end users) without a
     /// healthy address, each with what happens to those viewers.
-    pub(super) fn names_down(&self) -> impl Iterator<Item = &(NameGroup, ViewerImpact)> {
-        self.names_down.iter()
+    pub(super) fn names_down(&self) -> impl Iterator<Item = (&NameGroup, ViewerImpact)> {
+        let groups = self.dynamic_names.all.iter().zip(&self.name_impacts);
+        groups.filter_map(|(group, impact)| Some((group, (*impact)?)))
     }
 
-    /// Returns the groups of names in dynamic (RFC 2136) zones that point to `node` and can no longer rely on
-    /// its cluster `id`, because their nodes there are not up or fail most health probes.
-    pub(super) fn names_losing_cluster(&self, id: ClusterId, node: &Node) -> Vec<NameGroup> {
-        let snapshot = self.snapshot;
-        let endpoint =
-            snapshot.plan.inventory.cluster(id).writer.as_ref().and_then(|_| NodeEndpoint::from_node(node));
-        let mut groups =
-            endpoint.map(|endpoint| name_groups_using_node(snapshot, id, &endpoint)).unwrap_or_default();
-        groups.retain(|group| {
-            let state = group.service_view(snapshot).cluster_state(&snapshot.pools, id);
-            state.pool.status != PoolStatus::Up || state.is_mostly_failing
-        });
-        groups
+    /// Returns the names in dynamic (RFC 2136) zones that point to `node` and can no longer rely on its cluster
+    /// `id`, because their nodes there are not up or fail most health probes. Returns `None` if there are none.
+    pub(super) fn names_losing_cluster(&self, id: ClusterId, node: &Node) -> Option<&NamesLosingCluster> {
+        self.dynamic_names.by_failed_node.get(&(id, NodeEndpoint::from_node(node)?))
     }
 
     /// Returns whether an alert for `names`, a group of names in a dynamic (RFC 2136) zone, would be
@@ -265,7 +254,7 @@ impl<'s> ViewerImpactAnalyzer<'s> {
         let id = inventory.find_id(cluster_key);
         let names =
             self.names_down().filter(|(group, _)| id.is_some_and(|id| self.has_nodes_in_cluster(group, id)));
-        let impacts = unserved.map(|(_, impact)| *impact).chain(names.map(|(_, impact)| *impact));
+        let impacts = unserved.map(|(_, impact)| *impact).chain(names.map(|(_, impact)| impact));
         impacts.max().unwrap_or(ViewerImpact::Rerouted)
     }
 
@@ -284,9 +273,9 @@ impl<'s> ViewerImpactAnalyzer<'s> {
             return ViewerImpact::Unaffected;
         };
         let node = inventory.cluster(id).nodes.iter().filter(|candidate| *candidate.key == *node);
-        let groups = node.flat_map(|node| self.names_losing_cluster(id, node));
-        groups
-            .map(|group| dynamic_names_impact(self.snapshot, &group).unwrap_or(ViewerImpact::Rerouted))
+        node.filter_map(|node| self.names_losing_cluster(id, node))
+            .flat_map(|names| &names.group_indexes)
+            .map(|index| self.name_impacts[*index].unwrap_or(ViewerImpact::Rerouted))
             .max()
             .unwrap_or_default()
     }
@@ -312,7 +301,7 @@ impl<'s> ViewerImpactAnalyzer<'s> {
                         && self.snapshot.plan.served_zones[route.zone as usize].origin.to_string()
                             == label(AlertLabel::Zone)
                 });
-                down.map(|(_, impact)| *impact).max().unwrap_or(ViewerImpact::DownNodes)
+                down.map(|(_, impact)| impact).max().unwrap_or(ViewerImpact::DownNodes)
             }
             AlertKind::AllOverridden => {
                 overridden::override_impact(self, self.snapshot, label(AlertLabel::Verdict))
@@ -400,20 +389,23 @@ impl<'s> ViewerImpactAnalyzer<'s> {
     }
 }
 
-/// Computes how current node failures affect the viewers (end users) of the service group at `group_index`, a
-/// set of services that are always down together.
-fn compute_group_impact(snapshot: &Snapshot, group_index: usize) -> ViewerImpact {
+/// Computes how current node failures affect the viewers (end users) of each service group, a set of services
+/// that are always down together.
+fn compute_group_impacts(snapshot: &Snapshot) -> Vec<ViewerImpact> {
     let plan = &snapshot.plan;
-    let group = &plan.groups[group_index];
-    let pool = |id: ClusterId| snapshot.pools[usize::from(id.0)].pools[usize::from(group.kind)].pool;
-    if group.candidates.iter().all(|id| pool(*id).status == PoolStatus::Up) {
-        return forced_up_impact(snapshot, group);
+    let mut services: Vec<Vec<ServiceView<'_>>> = vec![Vec::new(); plan.groups.len()];
+    for route in plan.distinct_routes() {
+        if let Some(group_services) = services.get_mut(usize::from(route.group)) {
+            group_services.push(snapshot.service_view(route));
+        }
     }
-    let routes = plan.routes.iter().filter(|route| usize::from(route.group) == group_index);
-    let routes: HashMap<ChoiceKey, &ServiceRoute> =
-        routes.map(|route| (plan.choice_key(route), route)).collect();
-    let services: Vec<_> = routes.values().map(|route| snapshot.service_view(route)).collect();
-    outage_impact(&services).unwrap_or_else(|| forced_up_impact(snapshot, group))
+    let group_impact = |(group, services): (&ServiceGroup, Vec<ServiceView<'_>>)| {
+        let pool = |id: ClusterId| snapshot.pools[usize::from(id.0)].pools[usize::from(group.kind)].pool;
+        let is_all_up = group.candidates.iter().all(|id| pool(*id).status == PoolStatus::Up);
+        let impact = if is_all_up { None } else { outage_impact(&services) };
+        impact.unwrap_or_else(|| forced_up_impact(snapshot, group))
+    };
+    plan.groups.iter().zip(services).map(group_impact).collect()
 }
 
 /// Returns what happens to the viewers (end users) who have no usable cluster for the names in `group`, or
@@ -422,10 +414,13 @@ fn compute_group_impact(snapshot: &Snapshot, group_index: usize) -> ViewerImpact
 fn dynamic_names_impact(snapshot: &Snapshot, group: &NameGroup) -> Option<ViewerImpact> {
     let (plan, service) = (&snapshot.plan, group.service_view(snapshot));
     let policy = &plan.policies[usize::from(plan.services[group.route.service.0 as usize].policy.0)];
-    // Healthy names leave viewers without an address only if the policy excludes their clusters.
-    let is_served = !group.is_impaired
-        && policy.rules.iter().all(|rule| matches!(rule.order, RuleOrder::Prefer(_)))
-        && policy.clusters.iter().any(|id| service.has_nodes(*id));
+    let is_up = |id: &ClusterId| {
+        service.has_nodes(*id)
+            && (!group.is_impaired || service.cluster_state(&snapshot.pools, *id).pool.accepts_slot(0))
+    };
+    // Names that are up in a cluster leave viewers without an address only if the policy excludes it.
+    let is_served = policy.rules.iter().all(|rule| matches!(rule.order, RuleOrder::Prefer(_)))
+        && policy.clusters.iter().any(is_up);
     if is_served { None } else { outage_impact(&[service]) }
 }
 
