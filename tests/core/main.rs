@@ -55,6 +55,7 @@ mod live_prediction;
 mod log_targets;
 mod lookup_properties;
 mod malformed_queries;
+mod many_services;
 mod master_files;
 mod no_effect;
 mod override_preview;

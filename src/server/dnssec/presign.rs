@@ -1,8 +1,12 @@
 //! Presigns responses after a start, a reload or a health change: first the current addresses of services,
 //! busiest first, then the denial-of-existence proofs. A query for anything not yet signed takes the slow
 //! path.
+//!
+//! Most snapshots change the addresses of one cluster or of none, so only the clusters that changed are
+//! examined. All responses are examined after a reload or a key change, and now and then to renew signatures.
 
 use std::collections::HashMap;
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
@@ -21,6 +25,10 @@ use steerdns_core::topology::cluster::{AnswerCounterId, IpFamily};
 /// a few seconds of work. With thousands of services there can be more address sets than this, few of which
 /// are ever queried.
 const MAX_PRESIGNED: usize = 100_000;
+
+/// Minimum time between two passes over all responses, unless the configuration or the keys change. Such a
+/// pass renews the signatures that are due, which are still valid for days.
+const FULL_PASS_INTERVAL_SECS: u64 = 600;
 
 /// Notifies the presigning thread that a new snapshot is current.
 pub(crate) type PresignTrigger = SyncSender<()>;
@@ -46,12 +54,34 @@ pub(crate) fn start_presigner(
 /// receives a message. Returns when the channel closes.
 fn run_presigner(snapshot_cell: &SnapshotCell, stats: &ServerStats, changes: &Receiver<()>) {
     let mut last_counts = HashMap::new();
+    // The last snapshot that was presigned to the end, and the Unix time of the last pass over all responses.
+    let (mut presigned, mut full_pass_secs): (Option<Arc<Snapshot>>, u64) = (None, 0);
     while changes.recv().is_ok() {
         let snapshot = arc_swap::Guard::into_inner(snapshot_cell.load());
-        if snapshot.signing.is_enabled() && !snapshot.is_warming_up {
-            let is_outdated = || !Arc::ptr_eq(&snapshot, &snapshot_cell.load());
-            presign_snapshot(&snapshot, &routes_by_demand(&snapshot, stats, &mut last_counts), &is_outdated);
+        let now_secs = unix_now().as_secs();
+        presigned = presigned.filter(|last| {
+            last.plan.is_from_same_load(&snapshot.plan)
+                && Arc::ptr_eq(&last.signing, &snapshot.signing)
+                && now_secs.abs_diff(full_pass_secs) < FULL_PASS_INTERVAL_SECS
+        });
+        if !snapshot.signing.is_enabled() || snapshot.is_warming_up {
+            continue;
         }
+        let is_outdated = || !Arc::ptr_eq(&snapshot, &snapshot_cell.load());
+        let changed = snapshot.find_changed_pools(presigned.as_deref());
+        if changed.iter().flatten().any(|is_changed| *is_changed) {
+            let routes = routes_by_demand(&snapshot, stats, &mut last_counts);
+            if presign_addresses(&snapshot, &routes, &changed, &is_outdated).is_break() {
+                continue;
+            }
+        }
+        if presigned.is_none() {
+            if presign_denials(&snapshot, &is_outdated).is_break() {
+                continue;
+            }
+            full_pass_secs = now_secs;
+        }
+        presigned = Some(snapshot);
     }
 }
 
@@ -83,10 +113,15 @@ fn routes_by_demand(
     routes.into_iter().map(|(_, index)| index).collect()
 }
 
-/// Fills the DNSSEC signature cache ahead of queries: first for the A and AAAA RRsets of `routes` (indexes in
-/// `plan.routes`), then for the denial-of-existence records. Stops early at `MAX_PRESIGNED` signatures, or
-/// when `is_outdated` reports a newer snapshot.
-fn presign_snapshot(snapshot: &Snapshot, routes: &[usize], is_outdated: &dyn Fn() -> bool) {
+/// Fills the DNSSEC signature cache ahead of queries for the A and AAAA RRsets of `routes` (indexes in
+/// `plan.routes`), up to `MAX_PRESIGNED` signatures. `changed` says, by cluster and kind of pool, which
+/// addresses to sign. Returns `Break` if it stopped because `is_outdated` reported a newer snapshot.
+fn presign_addresses(
+    snapshot: &Snapshot,
+    routes: &[usize],
+    changed: &[Vec<bool>],
+    is_outdated: &dyn Fn() -> bool,
+) -> ControlFlow<()> {
     let (plan, signature_counter) = (&snapshot.plan, &snapshot.signing.cache.generated);
     let before = signature_counter.count();
     for route in routes
@@ -98,19 +133,27 @@ fn presign_snapshot(snapshot: &Snapshot, routes: &[usize], is_outdated: &dyn Fn(
         let service = &plan.services[route.service.0 as usize];
         let (rtype, width) = if route.family == IpFamily::V4 { (rtype::A, 4) } else { (rtype::AAAA, 16) };
         let group = plan.groups.get(usize::from(route.group));
-        for cluster in group.into_iter().flat_map(|group| &group.candidates) {
+        let clusters = group.into_iter().flat_map(|group| &group.candidates);
+        for cluster in clusters.filter(|id| changed[usize::from(id.0)][usize::from(route.kind)]) {
             for set in snapshot.pool(*cluster, route).sets.iter_sets().filter(|set| !set.is_empty()) {
                 let rdatas: Vec<&[u8]> = set.chunks_exact(width).collect();
                 presign_rrset(snapshot, signer, &service.owner, rtype, route.ttl_secs, &rdatas);
             }
             if is_outdated() {
-                return;
+                return ControlFlow::Break(());
             }
         }
         if signature_counter.count() - before >= MAX_PRESIGNED as u64 {
             break;
         }
     }
+    ControlFlow::Continue(())
+}
+
+/// Fills the DNSSEC signature cache ahead of queries for the NSEC and NSEC3 records, up to `MAX_PRESIGNED` for
+/// each zone. Returns `Break` if it stopped because `is_outdated` reported a newer snapshot.
+fn presign_denials(snapshot: &Snapshot, is_outdated: &dyn Fn() -> bool) -> ControlFlow<()> {
+    let plan = &snapshot.plan;
     // Names in a dynamic zone are signed on demand.
     for (zone, signer) in
         (0..).zip(&snapshot.signing.zones).filter(|(zone, _)| plan.dynamic_config(*zone).is_none())
@@ -126,10 +169,11 @@ fn presign_snapshot(snapshot: &Snapshot, routes: &[usize], is_outdated: &dyn Fn(
                 &[&denial.rdata(link)],
             );
             if is_outdated() {
-                return;
+                return ControlFlow::Break(());
             }
         }
     }
+    ControlFlow::Continue(())
 }
 
 /// Signs an RRset ahead of queries and caches the signature, or re-signs it if due. An RNG failure is ignored
