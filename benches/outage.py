@@ -1,11 +1,16 @@
 #!/usr/bin/env python3
-"""How long a `drain` takes to reach another nameserver in a large outage: `benches/outage.py target/release/steerdns`.
+"""Measures a fleet in a large outage: `benches/outage.py target/release/steerdns`.
 
 Two servers of a fleet run on loopback, with 10,000 dead nodes and 64 receivers of alerts. From before the first alert until after the last,
 an operator drains a cluster at one server and clears that again. Each time counts from the start of the command to the other's new answer.
+
+Once the notifications have ended, the outage continues without commands. The script prints each server's share of one core in both phases,
+without the threads that probe, and its CPU time for one `/status` request. It also prints the part that the publisher thread uses, which
+processes every probe result. With `--failing`, some receivers stay down, so their notifications stay queued.
 """
 import argparse
 import contextlib
+import http.client
 import http.server
 import socket
 import statistics
@@ -15,26 +20,32 @@ import sys
 import tempfile
 import threading
 import time
+from collections.abc import Iterator
 from pathlib import Path
 
 from loopback import accept_probes, free_ports
 
 CLUSTERS, NODES, RECEIVERS = 100, 100, 64
 PATIENCE_S = 60
+STATUS_REQUESTS = 10
+# Notifications have ended when none was accepted for this long. It exceeds the delay between two servers' turns.
+QUIET_S = 8
 QUESTION = struct.pack("!6H", 1, 0, 1, 0, 0, 0) + b"\x04play\x04live\x07example\x03com\0" + struct.pack("!HH", 1, 1)
 # The last octets of the addresses of the two clusters that are up.
 FIRST, SECOND = 1, 2
 
 
 class Receiver(http.server.BaseHTTPRequestHandler):
-    """Takes every alert."""
+    """Accepts every notification, except for the first `failing` receivers."""
 
     taken: int = 0
+    failing: int = 0
 
     def do_POST(self) -> None:
         self.rfile.read(int(self.headers["Content-Length"]))
-        Receiver.taken += 1
-        self.send_response(204)
+        is_failing = int(self.path.removeprefix("/")) < Receiver.failing
+        Receiver.taken += not is_failing
+        self.send_response(503 if is_failing else 204)
         self.end_headers()
 
     def log_message(self, *_: object) -> None:
@@ -79,11 +90,68 @@ def until_answered(port: int, octet: int) -> None:
     sys.exit(f"192.0.2.{octet} never was the answer")
 
 
+def thread_seconds(pid: int, name: str) -> float:
+    """Returns the CPU time that the threads called `name` of a process have used."""
+    used_ns = 0
+    for thread in Path(f"/proc/{pid}/task").iterdir():
+        # Other threads can exit at any time.
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+            if (thread / "comm").read_text().strip() == name:
+                used_ns += int((thread / "schedstat").read_text().split()[0])
+    return used_ns / 1e9
+
+
+def cpu_seconds(pid: int) -> float:
+    """Returns the CPU time that a server has used, without the threads that probe."""
+    # This is the clock ID that clock_getcpuclockid(3) returns on Linux.
+    return time.clock_gettime(~pid << 3 | 2) - thread_seconds(pid, "probes")
+
+
+@contextlib.contextmanager
+def print_cpu_shares(phase: str, pids: list[int]) -> Iterator[None]:
+    """Prints the share of one core that each server uses during the `with` block, without the threads that probe."""
+    started, before = time.monotonic(), [(pid, cpu_seconds(pid), thread_seconds(pid, "publisher")) for pid in pids]
+    yield
+    elapsed = time.monotonic() - started
+    shares = [f"{(cpu_seconds(pid) - total) / elapsed:.1%} (publisher {(thread_seconds(pid, 'publisher') - publisher) / elapsed:.1%})"
+              for pid, total, publisher in before]
+    print(f"CPU apart from probes, {phase}: {' and '.join(shares)}", flush=True)
+
+
+def wait_for_last_notification() -> None:
+    """Waits until the receivers have accepted no notification for `QUIET_S`."""
+    count = -1
+    while count != Receiver.taken:
+        count = Receiver.taken
+        time.sleep(QUIET_S)
+    print(f"{count} notifications in total", flush=True)
+
+
+def print_status_cost(config: Path, pid: int) -> None:
+    """Prints the median CPU time that a server uses for one `/status` request, and the size of the response."""
+    costs, size = [], 0
+    for _ in range(STATUS_REQUESTS):
+        before = cpu_seconds(pid)
+        with socket.socket(socket.AF_UNIX) as control:
+            control.connect(str(config.parent / "state" / "control.sock"))
+            control.sendall(b"GET /status HTTP/1.1\r\nHost: steerdns\r\nConnection: close\r\n\r\n")
+            response = http.client.HTTPResponse(control)
+            response.begin()
+            size = len(response.read())
+        if response.status != http.HTTPStatus.OK:
+            sys.exit(f"/status returned {response.status}")
+        costs.append(cpu_seconds(pid) - before)
+    print(f"CPU per /status: {statistics.median(costs) * 1000:.0f} ms (median), for {size / 1e6:.1f} MB")
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("program")
-    parser.add_argument("--seconds", type=int, default=45)
+    parser.add_argument("--seconds", type=int, default=45, help="duration of the phase with commands")
+    parser.add_argument("--steady-seconds", type=int, default=20, help="duration of the phase without commands")
+    parser.add_argument("--failing", type=int, default=0, help="number of receivers that are down")
     options = parser.parse_args()
+    Receiver.failing = options.failing
     http.server.ThreadingHTTPServer.request_queue_size = 512
     receiver = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Receiver)
     threading.Thread(target=receiver.serve_forever, daemon=True).start()
@@ -100,23 +168,30 @@ def main() -> None:
         other = write_files(Path(directory) / "ns2", dns2, fleet2, fleet1, *ports)
         run(one, "fleet", "init")
         run(other, "fleet", "join", "-", given=run(one, "fleet", "add", "ns2"))
+        pids = []
         for config in one, other:
             server = subprocess.Popen([options.program, "serve", "--config", config], stderr=subprocess.DEVNULL)
             servers.enter_context(server)
             servers.callback(server.terminate)
+            pids.append(server.pid)
         for port in dns1, dns2:
             until_answered(port, FIRST)
         time.sleep(3)
         took, end = [], time.monotonic() + options.seconds
-        while time.monotonic() < end:
-            for words, octet in (["drain", "first", "--why", "a bench"], SECOND), (["clear", "first"], FIRST):
-                begun = time.monotonic()
-                with subprocess.Popen([options.program, *words, "--config", one], stdout=subprocess.DEVNULL):
-                    until_answered(dns2, octet)
-                    took.append(time.monotonic() - begun)
-                time.sleep(0.5)
-    print(f"{len(took)} commands beside {Receiver.taken} notifications: in force at the other server after "
-          f"{statistics.median(took):.2f} s (median), {max(took):.2f} s at most")
+        with print_cpu_shares("with commands", pids):
+            while time.monotonic() < end:
+                for words, octet in (["drain", "first", "--why", "a bench"], SECOND), (["clear", "first"], FIRST):
+                    begun = time.monotonic()
+                    with subprocess.Popen([options.program, *words, "--config", one], stdout=subprocess.DEVNULL):
+                        until_answered(dns2, octet)
+                        took.append(time.monotonic() - begun)
+                    time.sleep(0.5)
+        print(f"{len(took)} commands beside {Receiver.taken} notifications: in force at the other server after "
+              f"{statistics.median(took):.2f} s (median), {max(took):.2f} s at most")
+        wait_for_last_notification()
+        with print_cpu_shares("in the steady state", pids):
+            time.sleep(options.steady_seconds)
+        print_status_cost(one, pids[0])
 
 
 if __name__ == "__main__":
