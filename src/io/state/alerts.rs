@@ -6,7 +6,6 @@ use std::path::Path;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use serde_json::json;
 
 use super::{FORMAT_VERSION, MAX_FILE_BYTES, check_version, read_json, too_large_message, write_atomically};
 use steerdns_core::observability::alert::manager;
@@ -45,6 +44,15 @@ struct AlertsFile<State, Notification> {
     undelivered: BTreeMap<Arc<str>, Vec<usize>>,
 }
 
+/// [`StoredAlerts`] as it is written, borrowed because it may hold thousands of alerts.
+#[derive(Serialize)]
+struct WrittenAlerts<'s> {
+    told: &'s [manager::StoredAlert],
+    /// Always empty, because the queues are in [`AlertsFile`]. Readers require the key.
+    waiting: BTreeMap<Arc<str>, Vec<Notification>>,
+    incidents: &'s PeerIncidents,
+}
+
 /// Saves the unresolved alerts, undelivered notifications and incidents opened by other fleet servers to the
 /// state `directory`.
 ///
@@ -63,7 +71,7 @@ pub fn write_alerts(directory: &Path, stored: &StoredAlerts) -> io::Result<()> {
         .map(|(receiver, queue)| (Arc::clone(receiver), queue.iter().map(&mut intern).collect()))
         .collect();
     let StoredAlerts { reported, incidents, .. } = stored;
-    let stored = json!({ "told": reported, "waiting": {}, "incidents": incidents });
+    let stored = WrittenAlerts { told: reported, waiting: BTreeMap::new(), incidents };
     let file = AlertsFile { steerdns_alerts: FORMAT_VERSION, state: stored, notifications, undelivered };
     let text = serde_json::to_string(&file)? + "\n";
     if text.len() > MAX_FILE_BYTES {
@@ -99,6 +107,8 @@ pub fn read_alerts(directory: &Path) -> Result<StoredAlerts, String> {
 mod tests {
     use std::fs;
     use std::time::Duration;
+
+    use serde_json::json;
 
     use super::*;
     use steerdns_core::observability::alert::condition::{
