@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::key_election::KeyVotes;
 use super::notification_log::{
-    DELIVERY_PROGRESS_KEY, DeliveryProgress, NOTIFICATION_KEY_PREFIX, NotificationRecord,
+    DELIVERY_PROGRESS_KEY, DeliveryProgress, NOTIFICATION_KEY_PREFIX, NotificationRecords,
 };
 use steerdns_core::health::failback::{FailbackRecord, FailbackRecords, PoolName};
 use steerdns_core::health::quorum::{ClusterVotes, VotesByCluster};
@@ -85,8 +85,8 @@ pub struct MemberState {
     /// The server's notification delivery progress; `None` if it runs an older release or has not reported
     /// yet.
     pub delivery_progress: Option<DeliveryProgress>,
-    /// The server's notification records, by the part of their key after [`NOTIFICATION_KEY_PREFIX`].
-    pub notifications: BTreeMap<String, Arc<NotificationRecord>>,
+    /// The server's notification records.
+    pub notifications: Arc<NotificationRecords>,
     /// The evictions that the server has started or recorded as done.
     pub evictions: Arc<EvictionClaims>,
 }
@@ -129,10 +129,12 @@ impl MemberState {
                 let claims: Vec<(EvictionKey, EvictionClaim)> = parse_json_or_default(text);
                 self.evictions = Arc::new(claims.into_iter().collect());
             }
-            (NOTIFICATION_KEY_PREFIX, number) => match serde_json::from_str(text) {
-                Ok(record) => _ = self.notifications.insert(number.into(), Arc::new(record)),
-                Err(_) => _ = self.notifications.remove(number),
-            },
+            (NOTIFICATION_KEY_PREFIX, number) => {
+                match (Arc::make_mut(&mut self.notifications), serde_json::from_str(text)) {
+                    (records, Ok(record)) => _ = records.insert(number.into(), Arc::new(record)),
+                    (records, Err(_)) => _ = records.remove(number),
+                }
+            }
             (VOTES_KEY_PREFIX, cluster) => {
                 match (Arc::make_mut(&mut self.ballots), ClusterVotes::parse(text)) {
                     (ballots, Some(ballot)) => _ = ballots.insert(cluster.into(), Arc::new(ballot)),

@@ -7,6 +7,7 @@
 //!
 //! The log therefore has one entry per notification, rather than one per alert and receiver.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
@@ -79,93 +80,146 @@ pub enum PeerDeliveryStatus {
     Unsent,
 }
 
+impl PeerDeliveryStatus {
+    /// Returns whether another fleet server is in the middle of a first attempt to deliver to the receiver.
+    fn is_sending(&self) -> bool {
+        matches!(self, PeerDeliveryStatus::Sending(..))
+    }
+}
+
+/// A server's notification records, by the part of their gossip key after [`NOTIFICATION_KEY_PREFIX`].
+pub type NotificationRecords = BTreeMap<String, Arc<NotificationRecord>>;
+
 /// The notification log of one other server.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeerNotificationLog {
     /// The server's name.
     pub server: Arc<str>,
     /// The server's delivery progress.
     pub progress: DeliveryProgress,
-    /// The server's notification records.
-    pub records: Vec<Arc<NotificationRecord>>,
+    /// The server's notification records. They are shared, so that unchanged ones compare in constant time.
+    pub records: Arc<NotificationRecords>,
 }
+
+/// A notification record, with the index of the log that contains it.
+type IndexedRecord = (usize, Arc<NotificationRecord>);
 
 /// The notification logs of all other servers, indexed by alert.
 #[derive(Clone, Debug, Default)]
 pub struct PeerNotificationIndex {
     logs: Vec<PeerNotificationLog>,
-    /// By alert ID, the records that list the alert, as (log index, record index).
-    by_alert: HashMap<u64, Vec<(usize, usize)>>,
+    /// By alert ID, the records that list the alert, ordered by log and then from newest to oldest.
+    by_alert: HashMap<u64, Vec<IndexedRecord>>,
 }
 
 impl PeerNotificationIndex {
-    /// Indexes by alert the notifications that other fleet servers have logged, so that this server can avoid
-    /// sending duplicates. Skips records from before a server's last restart.
-    pub fn new(logs: Vec<PeerNotificationLog>) -> PeerNotificationIndex {
-        let mut by_alert = HashMap::<_, Vec<_>>::new();
-        for (server, PeerNotificationLog { progress, records, .. }) in logs.iter().enumerate() {
-            for (record_index, record) in
-                records.iter().enumerate().filter(|(_, record)| record.number >= progress.from)
-            {
-                record
-                    .alerts
-                    .iter()
-                    .for_each(|alert| by_alert.entry(*alert).or_default().push((server, record_index)));
-            }
+    /// Replaces the logs of the notifications that other fleet servers have sent, and returns whether they
+    /// have changed. Indexes them again only if their records have changed, and not just their delivery
+    /// progress. Skips records from before a server's last restart.
+    pub fn update(&mut self, logs: Vec<PeerNotificationLog>) -> bool {
+        let has_same_records = |(old, new): (&PeerNotificationLog, &PeerNotificationLog)| {
+            old.progress.from == new.progress.from && old.records == new.records
+        };
+        if self.logs.len() != logs.len() || !self.logs.iter().zip(&logs).all(has_same_records) {
+            self.by_alert = index_by_alert(&logs);
         }
-        PeerNotificationIndex { logs, by_alert }
+        let has_changed = self.logs != logs;
+        self.logs = logs;
+        has_changed
     }
 
-    /// Determines whether another fleet server has delivered, or is delivering, an equivalent of
-    /// `notification` to the alert destination with ID `notifier`. `alert_ids` are the IDs of the
-    /// notification's listed alerts.
-    pub fn delivery_status(
-        &self,
-        notifier: u32,
-        notification: &Notification,
-        alert_ids: &[u64],
-    ) -> PeerDeliveryStatus {
-        let (mut delivered, mut pending) = (Vec::new(), Vec::new());
-        let is_sending = |status: &PeerDeliveryStatus| matches!(status, PeerDeliveryStatus::Sending(..));
-        for alert in alert_ids {
-            let listed = self.by_alert.get(alert).into_iter().flatten();
-            let for_notifier = listed.filter(|(server, record_index)| {
-                self.logs[*server].records[*record_index].to.contains(&notifier)
-            });
-            // Each server's latest record for this alert.
-            let mut last = BTreeMap::<usize, &NotificationRecord>::new();
-            for (server, record_index) in for_notifier {
-                let record = &*self.logs[*server].records[*record_index];
-                let last = last.entry(*server).or_insert(record);
-                *last = if last.number < record.number { record } else { last };
-            }
-            let statuses = last.iter().filter(|(_, record)| covers_event(record.event, notification.event));
-            let statuses = statuses.map(|(server, record)| {
-                let PeerNotificationLog { server, progress, .. } = &self.logs[*server];
-                let next = progress.waiting.get(&notifier).copied().unwrap_or(progress.next);
-                match record.number < next {
-                    true => PeerDeliveryStatus::Delivered(Arc::clone(&record.incident)),
-                    false if progress.sending.contains(&notifier) => {
-                        PeerDeliveryStatus::Sending(Arc::clone(server), next)
-                    }
-                    false => PeerDeliveryStatus::Pending(Arc::clone(server), next),
-                }
-            });
-            match statuses.clone().find(|status| matches!(status, PeerDeliveryStatus::Delivered(_))) {
-                Some(status) => delivered.push(status),
-                // A server that has taken over counts, rather than the one that failed.
-                None => pending.extend(statuses.min_by_key(|status| !is_sending(status))),
-            }
-        }
+    /// Finds what other fleet servers have logged about the alerts of `notification`, whose IDs are
+    /// `alert_ids`. The result answers for every alert destination whether a peer has delivered them.
+    pub fn find_coverage(&self, notification: &Notification, alert_ids: &[u64]) -> PeerCoverage<'_> {
+        let records = alert_ids.iter().map(|alert| self.by_alert.get(alert).map_or(&[][..], Vec::as_slice));
+        let records: Vec<&[IndexedRecord]> = records.collect();
+        let runs = records.chunk_by(|a, b| a == b).map(|run| (run[0], run.len())).collect();
         // For a group too large to list, servers that evaluated it seconds apart may list different alerts.
         let required =
             if notification.count > MAX_LISTED_ALERTS { alert_ids.len() / 2 + 1 } else { alert_ids.len() };
-        let status = match delivered.len() {
-            count if count >= required => delivered.pop(),
-            count if count + pending.len() >= required => pending.into_iter().min_by_key(is_sending),
+        PeerCoverage { logs: &self.logs, event: notification.event, runs, required }
+    }
+}
+
+/// Returns the records of each server's current run in `logs` by the IDs of the alerts that they list,
+/// ordered by log and then from newest to oldest.
+fn index_by_alert(logs: &[PeerNotificationLog]) -> HashMap<u64, Vec<IndexedRecord>> {
+    let mut by_alert = HashMap::<_, Vec<_>>::new();
+    for (index, PeerNotificationLog { progress, records, .. }) in logs.iter().enumerate() {
+        let mut current: Vec<_> = records.values().filter(|record| record.number >= progress.from).collect();
+        current.sort_by_key(|record| Reverse(record.number));
+        for record in current {
+            for alert in &record.alerts {
+                by_alert.entry(*alert).or_default().push((index, Arc::clone(record)));
+            }
+        }
+    }
+    by_alert
+}
+
+/// What other servers have logged about the alerts of one notification.
+#[derive(Debug)]
+pub struct PeerCoverage<'i> {
+    logs: &'i [PeerNotificationLog],
+    event: AlertEvent,
+    /// For each run of consecutive alerts that the same records list, those records and the number of alerts.
+    /// Servers usually group alerts in the same way, so there is usually one run.
+    runs: Vec<(&'i [IndexedRecord], usize)>,
+    /// How many of the alerts peers must cover to make the notification redundant.
+    required: usize,
+}
+
+impl PeerCoverage<'_> {
+    /// Determines whether another fleet server has delivered, or is delivering, an equivalent of the
+    /// notification to the alert destination with ID `notifier`.
+    pub fn delivery_status(&self, notifier: u32) -> PeerDeliveryStatus {
+        let (mut delivered, mut delivered_count) = (None, 0);
+        let (mut pending, mut pending_count) = (None, 0);
+        for (records, alert_count) in &self.runs {
+            match self.alert_status(records, notifier) {
+                PeerDeliveryStatus::Unsent => {}
+                status @ PeerDeliveryStatus::Delivered(_) => {
+                    delivered = Some(status);
+                    delivered_count += alert_count;
+                }
+                status => {
+                    pending = pending.into_iter().chain([status]).min_by_key(PeerDeliveryStatus::is_sending);
+                    pending_count += alert_count;
+                }
+            }
+        }
+        let status = match delivered_count {
+            count if count >= self.required => delivered,
+            count if count + pending_count >= self.required => pending,
             _ => None,
         };
         status.unwrap_or(PeerDeliveryStatus::Unsent)
+    }
+
+    /// Determines how far other fleet servers have got in delivering one alert to the alert destination with
+    /// ID `notifier`. `records` are their log entries that list the alert; each server's newest one for that
+    /// destination counts.
+    fn alert_status(&self, records: &[IndexedRecord], notifier: u32) -> PeerDeliveryStatus {
+        let mut status = PeerDeliveryStatus::Unsent;
+        for of_server in records.chunk_by(|(a, _), (b, _)| a == b) {
+            let newest = of_server.iter().find(|(_, record)| record.to.contains(&notifier));
+            let Some((log, record)) = newest.filter(|(_, record)| covers_event(record.event, self.event))
+            else {
+                continue;
+            };
+            let PeerNotificationLog { server, progress, .. } = &self.logs[*log];
+            let next = progress.waiting.get(&notifier).copied().unwrap_or(progress.next);
+            if record.number < next {
+                return PeerDeliveryStatus::Delivered(Arc::clone(&record.incident));
+            }
+            // A server that has taken over counts, rather than the one that failed.
+            if progress.sending.contains(&notifier) && !status.is_sending() {
+                status = PeerDeliveryStatus::Sending(Arc::clone(server), next);
+            } else if status == PeerDeliveryStatus::Unsent {
+                status = PeerDeliveryStatus::Pending(Arc::clone(server), next);
+            }
+        }
+        status
     }
 }
 
@@ -183,6 +237,13 @@ mod tests {
     use super::*;
     use steerdns_core::observability::alert::message::test_notifications;
 
+    /// Builds the index of `logs`.
+    fn index_of(logs: Vec<PeerNotificationLog>) -> PeerNotificationIndex {
+        let mut index = PeerNotificationIndex::default();
+        index.update(logs);
+        index
+    }
+
     /// Builds the index for one server that logged `events` for the same alerts. Records from number `next`
     /// on are undelivered.
     fn index_with_events(events: &[AlertEvent], next: u64) -> PeerNotificationIndex {
@@ -193,14 +254,15 @@ mod tests {
             to: vec![1, 2],
             alerts: vec![7, 8],
         };
-        let records: Vec<_> = (10..).zip(events).map(record).map(Arc::new).collect();
+        let records = (10..).zip(events).map(record);
+        let records = Arc::new(records.map(|record| (record.number.to_string(), Arc::new(record))).collect());
         let progress = DeliveryProgress {
             from: 10,
             next: 10 + events.len() as u64,
             waiting: BTreeMap::from([(1, next)]),
             sending: BTreeSet::new(),
         };
-        PeerNotificationIndex::new(vec![PeerNotificationLog { server: "ns1".into(), progress, records }])
+        index_of(vec![PeerNotificationLog { server: "ns1".into(), progress, records }])
     }
 
     #[test]
@@ -209,21 +271,29 @@ mod tests {
         let (delivered, pending) =
             (PeerDeliveryStatus::Delivered("fleet/a".into()), PeerDeliveryStatus::Pending("ns1".into(), 10));
         let index = index_with_events(&[AlertEvent::Fired], 10);
-        assert_eq!(index.delivery_status(1, &fired, &[7, 8]), pending);
-        assert_eq!(index.delivery_status(2, &fired, &[7, 8]), delivered);
-        assert_eq!(index.delivery_status(2, &fired, &[7, 9]), PeerDeliveryStatus::Unsent, "one alert is new");
-        assert_eq!(index.delivery_status(3, &fired, &[7]), PeerDeliveryStatus::Unsent, "another receiver");
-        assert_eq!(index.delivery_status(2, &resolved, &[7]), PeerDeliveryStatus::Unsent);
+        assert_eq!(index.find_coverage(&fired, &[7, 8]).delivery_status(1), pending);
+        assert_eq!(index.find_coverage(&fired, &[7, 8]).delivery_status(2), delivered);
+        assert_eq!(
+            index.find_coverage(&fired, &[7, 9]).delivery_status(2),
+            PeerDeliveryStatus::Unsent,
+            "one alert is new"
+        );
+        assert_eq!(
+            index.find_coverage(&fired, &[7]).delivery_status(3),
+            PeerDeliveryStatus::Unsent,
+            "another receiver"
+        );
+        assert_eq!(index.find_coverage(&resolved, &[7]).delivery_status(2), PeerDeliveryStatus::Unsent);
         // The alert resolved and is firing again.
         let index = index_with_events(&[AlertEvent::Fired, AlertEvent::Resolved], 12);
         assert_eq!(
-            [&fired, &resolved].map(|event| index.delivery_status(1, event, &[7])),
+            [&fired, &resolved].map(|event| index.find_coverage(event, &[7]).delivery_status(1)),
             [PeerDeliveryStatus::Unsent, delivered.clone()]
         );
         // If there are more alerts than are listed, a majority is enough.
         let large = Notification { count: MAX_LISTED_ALERTS + 1, ..fired };
         assert_eq!(
-            index_with_events(&[AlertEvent::Fired], 11).delivery_status(1, &large, &[7, 8, 9]),
+            index_with_events(&[AlertEvent::Fired], 11).find_coverage(&large, &[7, 8, 9]).delivery_status(1),
             delivered
         );
     }
@@ -235,19 +305,57 @@ mod tests {
         logs.push(PeerNotificationLog { server: "ns2".into(), ..logs[0].clone() });
         logs[1].progress.sending.insert(1);
         assert_eq!(
-            PeerNotificationIndex::new(logs).delivery_status(1, &fired, &[7, 8]),
+            index_of(logs).find_coverage(&fired, &[7, 8]).delivery_status(1),
             PeerDeliveryStatus::Sending("ns2".into(), 10)
         );
     }
 
     #[test]
+    fn alerts_that_peers_logged_together_are_checked_once_per_receiver() {
+        let [fired, _] = test_notifications(Duration::ZERO);
+        let index = index_with_events(&[AlertEvent::Fired], 11);
+        let run_lengths = |alerts: &[u64]| -> Vec<usize> {
+            index.find_coverage(&fired, alerts).runs.iter().map(|(_, alert_count)| *alert_count).collect()
+        };
+        assert_eq!(run_lengths(&[7, 8]), [2]);
+        assert_eq!(run_lengths(&[7, 8, 1, 2, 3]), [2, 3]);
+    }
+
+    #[test]
+    fn alerts_that_a_peer_split_across_notifications_wait_for_the_last_one() {
+        let [fired, _] = test_notifications(Duration::ZERO);
+        let mut logs = index_with_events(&[AlertEvent::Fired, AlertEvent::Fired], 11).logs;
+        let second = Arc::make_mut(&mut logs[0].records).get_mut("11").unwrap();
+        Arc::make_mut(second).alerts = vec![9];
+        let index = index_of(logs);
+        let coverage = index.find_coverage(&fired, &[7, 8, 9]);
+        assert_eq!(coverage.delivery_status(1), PeerDeliveryStatus::Pending("ns1".into(), 11));
+        assert_eq!(coverage.delivery_status(2), PeerDeliveryStatus::Delivered("fleet/a".into()));
+    }
+
+    #[test]
+    fn index_is_rebuilt_only_when_records_change() {
+        let [fired, _] = test_notifications(Duration::ZERO);
+        let status = |index: &PeerNotificationIndex| index.find_coverage(&fired, &[7]).delivery_status(1);
+        let mut index = index_with_events(&[AlertEvent::Fired], 10);
+        let (mut logs, entries) = (index.logs.clone(), index.by_alert[&7].as_ptr());
+        assert!(!index.update(logs.clone()));
+        logs[0].progress.waiting.clear();
+        assert!(index.update(logs.clone()));
+        assert_eq!(index.by_alert[&7].as_ptr(), entries);
+        assert_eq!(status(&index), PeerDeliveryStatus::Delivered("fleet/a".into()));
+        logs[0].records = Arc::default();
+        assert!(index.update(logs));
+        assert_eq!(status(&index), PeerDeliveryStatus::Unsent);
+    }
+
+    #[test]
     fn records_from_an_earlier_run_are_ignored() {
         let [fired, _] = test_notifications(Duration::ZERO);
-        let mut logs = index_with_events(&[AlertEvent::Fired], 11).logs;
+        let mut index = index_with_events(&[AlertEvent::Fired], 11);
+        let mut logs = index.logs.clone();
         logs[0].progress.from = 11;
-        assert_eq!(
-            PeerNotificationIndex::new(logs).delivery_status(1, &fired, &[7]),
-            PeerDeliveryStatus::Unsent
-        );
+        index.update(logs);
+        assert_eq!(index.find_coverage(&fired, &[7]).delivery_status(1), PeerDeliveryStatus::Unsent);
     }
 }

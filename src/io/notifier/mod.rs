@@ -172,6 +172,12 @@ impl DeliveryQueue {
         self.lock_queue().pending().cloned().collect()
     }
 
+    /// Returns a number that increases whenever an alert notification is added to this queue or removed from
+    /// it.
+    pub fn revision(&self) -> u64 {
+        self.lock_queue().revision()
+    }
+
     /// Returns whether no alert notification is waiting to be delivered.
     pub fn is_empty(&self) -> bool {
         self.lock_queue().peek().is_none()

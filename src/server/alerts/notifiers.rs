@@ -20,6 +20,9 @@ use steerdns_io::notifier::{
     self, DeliveryCallback, DeliveryError, DeliveryPayload, DeliveryQueue, NotifyDestination,
 };
 
+/// The name of each destination, with the [revision](DeliveryQueue::revision) of its queue.
+pub(crate) type QueueRevisions = Vec<(Arc<str>, u64)>;
+
 /// The notifiers of all configured receivers.
 pub(crate) struct NotifierSet {
     active_alerts: Arc<ActiveAlerts>,
@@ -203,6 +206,12 @@ impl NotifierSet {
     pub(crate) fn running_first_attempts(&self) -> Vec<Arc<str>> {
         let sending = self.notifiers.iter().filter(|(_, running)| running.queue.is_first_attempt_running());
         sending.map(|(name, _)| Arc::clone(name)).collect()
+    }
+
+    /// Returns a small value that changes whenever the queue of any alert destination does. Read it before
+    /// the queues, because deliveries continue in the meantime.
+    pub(crate) fn queue_revisions(&self) -> QueueRevisions {
+        self.notifiers.iter().map(|(name, running)| (Arc::clone(name), running.queue.revision())).collect()
     }
 
     /// Returns the alert notifications that are still queued, by destination name, omitting empty queues.

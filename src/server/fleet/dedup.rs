@@ -5,28 +5,26 @@
 //! the first has neither delivered the alert nor is still in its first attempt. An alert is therefore
 //! delivered as long as any server can reach the receiver.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::Fleet;
-use super::legacy_notifications::LegacyDeliveries;
-use super::notification_log::{NOTICE_RETENTION, NotificationLog};
+use super::notification_log::NotificationLog;
+use super::peer_deliveries::PeerDeliveries;
 use super::takeover::{TURN_INTERVAL, TakeoverTimer};
 use crate::alerts::notifiers::NotifierSet;
 use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::observability::alert::notification::{AlertEvent, Notification};
 use steerdns_io::fleet::gossip::GossipPriority;
-use steerdns_io::fleet::members::FleetMember;
-use steerdns_io::fleet::notification_log::{
-    self, PeerDeliveryStatus, PeerNotificationIndex, PeerNotificationLog,
-};
+use steerdns_io::fleet::notification_log::{self, PeerDeliveryStatus};
 use steerdns_io::state::PeerIncidents;
 
 /// Ensures that each fleet-wide notification is sent by only one nameserver.
 pub(crate) struct AlertDeduplicator {
     pending: Vec<PendingNotification>,
     sent: NotificationLog,
+    peers: PeerDeliveries,
     incidents: Arc<PeerIncidents>,
     takeover: TakeoverTimer,
 }
@@ -36,10 +34,43 @@ struct PendingNotification {
     send_at: Instant,
     notification: Notification,
     alerts: Vec<u64>,
-    /// The names and IDs of the notifiers whose receivers no peer has notified yet.
-    notifiers: Vec<(Arc<str>, u32)>,
-    /// By notifier ID, when a peer was last seen attempting the delivery.
-    attempts_seen: HashMap<u32, Option<Instant>>,
+    /// The receivers that no peer has notified yet.
+    deliveries: Vec<PendingDelivery>,
+}
+
+/// The delivery of a waiting notification through one notifier.
+struct PendingDelivery {
+    name: Arc<str>,
+    id: u32,
+    /// What the peers last reported about this delivery.
+    status: PeerDeliveryStatus,
+    /// When a peer was last seen attempting the delivery.
+    attempt_seen: Option<Instant>,
+}
+
+impl PendingNotification {
+    /// Creates the state of an alert notification that waits until `send_at`, in case a fleet peer delivers it
+    /// to the destinations named in `notifiers`.
+    fn new(notification: Notification, notifiers: Vec<Arc<str>>, send_at: Instant) -> PendingNotification {
+        let delivery = |name: Arc<str>| PendingDelivery {
+            id: notification_log::notifier_id(&name),
+            name,
+            status: PeerDeliveryStatus::Unsent,
+            attempt_seen: None,
+        };
+        let alerts = notification_log::listed_alert_ids(&notification);
+        let deliveries = notifiers.into_iter().map(delivery).collect();
+        PendingNotification { send_at, notification, alerts, deliveries }
+    }
+
+    /// Records how far fleet peers have got in delivering this alert notification to each of its remaining
+    /// destinations, according to their reports in `peers`.
+    fn update_statuses(&mut self, peers: &PeerDeliveries) {
+        let status = peers.status_lookup(&self.notification, &self.alerts);
+        for delivery in &mut self.deliveries {
+            delivery.status = status(&delivery.name, delivery.id);
+        }
+    }
 }
 
 impl AlertDeduplicator {
@@ -47,8 +78,8 @@ impl AlertDeduplicator {
     /// keys of incidents that peers opened at alert destinations (such as a paging service), as saved by the
     /// previous run.
     pub(crate) fn new(incidents: Arc<PeerIncidents>) -> AlertDeduplicator {
-        let (pending, takeover) = Default::default();
-        AlertDeduplicator { pending, sent: NotificationLog::new(), incidents, takeover }
+        let (pending, peers, takeover) = Default::default();
+        AlertDeduplicator { pending, sent: NotificationLog::new(), peers, incidents, takeover }
     }
 
     /// Returns the keys of the unresolved incidents that fleet peers opened at alert destinations (such as a
@@ -60,6 +91,8 @@ impl AlertDeduplicator {
     /// Queues the alert notifications in `due`, sends those that no peer has handled by this server's turn
     /// (fleet servers take turns in name order), and gossips the delivery progress. Without a fleet, sends
     /// all of them immediately.
+    ///
+    /// A notification is compared with the peers' reports when it is new, and again only when they change.
     pub(crate) fn dispatch(
         &mut self,
         due: Vec<Notification>,
@@ -72,73 +105,59 @@ impl AlertDeduplicator {
         };
         let turn_delay = TURN_INTERVAL * fleet.turn_index();
         let send_at = now + turn_delay;
-        let mut resolved = HashSet::new();
+        let (mut resolved, first_new) = (HashSet::new(), self.pending.len());
         for notification in due {
             if notification.kind.is_server_local() {
                 dispatcher.broadcast(Arc::new(notification));
                 continue;
             }
-            let alerts = notification_log::listed_alert_ids(&notification);
-            if notification.event == AlertEvent::Resolved {
-                resolved.extend(&alerts);
+            let notifiers = dispatcher.subscribed_notifiers(&notification);
+            let pending = PendingNotification::new(notification, notifiers, send_at);
+            if pending.notification.event == AlertEvent::Resolved {
+                resolved.extend(&pending.alerts);
             }
-            let with_id = |name: Arc<str>| {
-                let id = notification_log::notifier_id(&name);
-                (name, id)
-            };
-            let notifiers = dispatcher.subscribed_notifiers(&notification).into_iter().map(with_id).collect();
-            let attempts_seen = HashMap::new();
-            self.pending.push(PendingNotification {
-                send_at,
-                notification,
-                alerts,
-                notifiers,
-                attempts_seen,
-            });
+            self.pending.push(pending);
         }
         self.sent.mark_resolved(&resolved);
-        let (reports, legacy) = match self.pending.is_empty() && !self.sent.has_in_flight() {
-            true => Default::default(),
-            false => fleet.peer_delivery_reports(now),
-        };
-        for mut pending in std::mem::take(&mut self.pending) {
-            self.process_pending(&mut pending, &reports, &legacy, dispatcher, turn_delay, now);
-            if !pending.notifiers.is_empty() {
+        let is_idle = self.pending.is_empty() && !self.sent.has_in_flight();
+        let have_reports_changed = !is_idle && self.peers.refresh(fleet, now);
+        if have_reports_changed {
+            // Cancel deliveries to receivers that a peer reached while this server could not.
+            self.sent.cancel_duplicates(&self.peers, dispatcher);
+        }
+        for (index, mut pending) in std::mem::take(&mut self.pending).into_iter().enumerate() {
+            if have_reports_changed || index >= first_new {
+                pending.update_statuses(&self.peers);
+            }
+            self.process_pending(&mut pending, dispatcher, turn_delay, now);
+            if !pending.deliveries.is_empty() {
                 self.pending.push(pending);
             }
         }
-        // Cancel deliveries to receivers that a peer reached while this server could not.
-        self.sent.cancel_duplicates(&reports, &legacy, dispatcher);
         for (key, value) in self.sent.take_gossip_updates(dispatcher, fleet.has_legacy_peer(), now) {
             fleet.publish(&key, &value, GossipPriority::Immediate);
         }
     }
 
     /// Sends a pending alert notification to the alert receivers that no fleet peer is handling, once this
-    /// server's turn has come (servers take turns, to avoid duplicates). `reports` and `legacy` say what
-    /// peers on the current and previous release have delivered. Alert receivers that need nothing more are
-    /// removed from `pending`. `turn_delay` is how long the earlier servers' turns last.
+    /// server's turn has come (servers take turns, to avoid duplicates). Alert receivers that need nothing
+    /// more are removed from `pending`. `turn_delay` is how long the earlier servers' turns last.
     fn process_pending(
         &mut self,
         pending: &mut PendingNotification,
-        reports: &PeerNotificationIndex,
-        legacy: &LegacyDeliveries,
         dispatcher: &NotifierSet,
         turn_delay: Duration,
         now: Instant,
     ) {
-        let PendingNotification { send_at, notification, alerts, notifiers, attempts_seen } = pending;
+        let PendingNotification { send_at, notification, alerts, deliveries } = pending;
         let (mut due, mut is_delivered) = (BTreeMap::<Arc<str>, Vec<(Arc<str>, u32)>>::new(), false);
-        notifiers.retain(|(name, id)| {
-            let found = legacy.find_incident(name, notification).map(PeerDeliveryStatus::Delivered);
-            let status = found.unwrap_or_else(|| reports.delivery_status(*id, notification, alerts));
+        deliveries.retain_mut(|PendingDelivery { name, id, status, attempt_seen }| {
             if let PeerDeliveryStatus::Delivered(incident) = status {
                 is_delivered = true;
-                self.track_incident(name, notification, incident);
+                self.track_incident(name, notification, Arc::clone(incident));
                 return false;
             }
-            let attempt_seen = attempts_seen.entry(*id).or_default();
-            if self.takeover.should_wait(&status, *id, attempt_seen, turn_delay, now) || *send_at > now {
+            if self.takeover.should_wait(status, *id, attempt_seen, turn_delay, now) || *send_at > now {
                 return true;
             }
             due.entry(self.choose_incident(name, notification)).or_default().push((Arc::clone(name), *id));
@@ -191,37 +210,6 @@ impl Fleet {
         let view = lock_ignore_poison(&self.view);
         let earlier_voters = view.quorum.peers.iter().filter(|voter| voter.name < self.signer.name);
         u32::try_from(earlier_voters.count()).unwrap_or(u32::MAX)
-    }
-
-    /// Returns what peers have gossiped about the alert notifications they delivered, separately for peers on
-    /// the current and the previous release. A silent peer's report remains valid for [`NOTICE_RETENTION`].
-    fn peer_delivery_reports(&self, now: Instant) -> (PeerNotificationIndex, LegacyDeliveries) {
-        let (mut reports, mut legacy) = (Vec::new(), LegacyDeliveries::default());
-        let view = lock_ignore_poison(&self.view);
-        let is_recently_seen = |member: &FleetMember| {
-            member
-                .last_seen
-                .is_some_and(|last_seen| now.saturating_duration_since(last_seen) < NOTICE_RETENTION)
-        };
-        for (name, member) in view.members.iter().filter(|(_, member)| is_recently_seen(member)) {
-            match member.state.delivery_progress.clone() {
-                Some(mut delivered) => {
-                    if !member.is_alive(now) {
-                        // An unreachable peer cannot report that its attempts have failed.
-                        delivered.sending.clear();
-                    }
-                    let notices = member.state.notifications.values().cloned().collect();
-                    reports.push(PeerNotificationLog {
-                        server: Arc::clone(name),
-                        progress: delivered,
-                        records: notices,
-                    });
-                }
-                None => legacy.add_member(member),
-            }
-        }
-        drop(view);
-        (PeerNotificationIndex::new(reports), legacy)
     }
 
     /// Returns whether any reachable fleet peer runs the previous release, and so needs this server's reports

@@ -55,7 +55,7 @@ pub(super) fn legacy_gossip_values(
 }
 
 /// The alerts that servers of the previous release have delivered, and their incidents.
-#[derive(Default)]
+#[derive(Default, PartialEq)]
 pub(super) struct LegacyDeliveries {
     delivered_ids: BTreeSet<u64>,
     incidents: BTreeMap<u64, Arc<str>>,

@@ -10,6 +10,7 @@
 //! | `clock_recovery` | restarts with a logical clock that is behind |
 //! | `consistency` | what each server serves, for `/status`, metrics and alerts |
 //! | `dedup` | which server sends an alert |
+//! | `peer_deliveries` | which alerts the peers have sent |
 //! | `takeover` | how long to wait for a peer that is sending an alert |
 //! | `evictions` | which server evicts the clients of a node |
 //! | `first_sync` | readiness of a server that starts with an empty state directory |
@@ -39,6 +40,7 @@ mod legacy_records;
 mod loads;
 mod notification_log;
 mod outbound;
+mod peer_deliveries;
 mod published_keys;
 mod records;
 mod sync_state;

@@ -4,13 +4,14 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::legacy_notifications::{self, LegacyDeliveries};
-use crate::alerts::notifiers::NotifierSet;
+use super::legacy_notifications;
+use super::peer_deliveries::PeerDeliveries;
+use crate::alerts::notifiers::{NotifierSet, QueueRevisions};
 use steerdns_core::observability::alert::notification::{AlertEvent, Notification};
 use steerdns_io::clock::{duration_to_millis, unix_now};
 use steerdns_io::fleet::notification_log::{
     DELIVERY_PROGRESS_KEY, DeliveryProgress, NOTIFICATION_KEY_PREFIX, NotificationRecord, PeerDeliveryStatus,
-    PeerNotificationIndex, notifier_id,
+    notifier_id,
 };
 
 /// How long a notification is remembered. One for firing alerts is remembered at least until they resolve.
@@ -26,6 +27,8 @@ type QueuedNotifications = BTreeMap<Arc<str>, Vec<Arc<Notification>>>;
 pub(super) struct NotificationLog {
     entries: VecDeque<SentNotification>,
     delivered: DeliveryProgress,
+    /// The revisions of the queues that `delivered` reflects, or `None` if entries were added since.
+    queue_revisions: Option<QueueRevisions>,
     /// Gossip values that have not been published yet.
     unpublished: BTreeMap<String, String>,
 }
@@ -62,7 +65,7 @@ impl NotificationLog {
         let delivered =
             DeliveryProgress { from: first_number, next: first_number, ..DeliveryProgress::default() };
         let unpublished = BTreeMap::from([(DELIVERY_PROGRESS_KEY.to_owned(), to_json(&delivered))]);
-        NotificationLog { entries: VecDeque::new(), delivered, unpublished }
+        NotificationLog { entries: VecDeque::new(), delivered, queue_revisions: None, unpublished }
     }
 
     /// Records an alert notification that has just been queued with `notifiers` (name and ID of each), and
@@ -76,7 +79,9 @@ impl NotificationLog {
     ) {
         let number = self.delivered.next;
         self.delivered.next += 1;
-        self.entries.retain(|entry| entry.notice.number + MAX_NOTICES > number);
+        self.queue_revisions = None;
+        let overwritten = self.entries.partition_point(|entry| entry.notice.number + MAX_NOTICES <= number);
+        self.entries.drain(..overwritten);
         let notice = NotificationRecord {
             number,
             event: notification.event,
@@ -114,25 +119,16 @@ impl NotificationLog {
     }
 
     /// Cancels the alert notifications that this server has queued but could not deliver, once a fleet peer
-    /// has delivered them to the same destination. `reports` and `legacy` say what peers on the current and
-    /// previous release have delivered.
-    pub(super) fn cancel_duplicates(
-        &self,
-        reports: &PeerNotificationIndex,
-        legacy: &LegacyDeliveries,
-        dispatcher: &NotifierSet,
-    ) {
+    /// has delivered them to the same destination, according to the reports in `peers`. Considers the
+    /// notifications that were queued when the delivery progress was last updated.
+    pub(super) fn cancel_duplicates(&self, peers: &PeerDeliveries, dispatcher: &NotifierSet) {
         for SentNotification { notice, notification, notifiers, .. } in
             self.entries.iter().filter(|entry| entry.is_in_flight)
         {
+            let status = peers.status_lookup(notification, &notice.alerts);
             for (name, id) in notifiers {
-                let is_delivered = || {
-                    matches!(
-                        reports.delivery_status(*id, notification, &notice.alerts),
-                        PeerDeliveryStatus::Delivered(_)
-                    )
-                };
-                if legacy.find_incident(name, notification).is_some() || is_delivered() {
+                let is_waiting = self.delivered.waiting.get(id).is_some_and(|first| *first <= notice.number);
+                if is_waiting && matches!(status(name, *id), PeerDeliveryStatus::Delivered(_)) {
                     dispatcher.cancel_pending(name, notification);
                 }
             }
@@ -150,7 +146,11 @@ impl NotificationLog {
     ) -> BTreeMap<String, String> {
         let last = self.delivered.clone();
         if self.has_in_flight() {
-            self.update_in_flight(&dispatcher.undelivered());
+            let revisions = Some(dispatcher.queue_revisions());
+            if revisions != self.queue_revisions {
+                self.queue_revisions = revisions;
+                self.update_in_flight(&dispatcher.undelivered());
+            }
             let sending = dispatcher.running_first_attempts().into_iter().map(|name| notifier_id(&name));
             self.delivered.sending = sending.filter(|id| self.delivered.waiting.contains_key(id)).collect();
         }
@@ -173,14 +173,13 @@ impl NotificationLog {
         by_pointer.values_mut().for_each(|entry| entry.is_in_flight = false);
         self.delivered.waiting.clear();
         for (name, queued) in undelivered {
+            let mut first_number = None;
             for notification in queued {
                 let Some(entry) = by_pointer.get_mut(&Arc::as_ptr(notification)) else { continue };
                 entry.is_in_flight = true;
-                let number = entry.notice.number;
-                if let Some((_, id)) = entry.notifiers.iter().find(|(notifier, _)| notifier == name) {
-                    self.delivered.waiting.entry(*id).or_insert(number);
-                }
+                first_number.get_or_insert(entry.notice.number);
             }
+            self.delivered.waiting.extend(first_number.map(|number| (notifier_id(name), number)));
         }
     }
 

@@ -14,6 +14,7 @@ pub(crate) const MAX_PENDING_NOTIFICATIONS: usize = CLUSTERS_MAX;
 #[derive(Clone, Debug, Default)]
 pub struct NotificationQueue {
     pending: VecDeque<Arc<Notification>>,
+    revision: u64,
 }
 
 impl NotificationQueue {
@@ -24,6 +25,7 @@ impl NotificationQueue {
     /// notification.
     pub fn push(&mut self, notification: Arc<Notification>) -> Vec<Arc<Notification>> {
         self.pending.push_back(notification);
+        self.revision += 1;
         if self.pending.len() <= MAX_PENDING_NOTIFICATIONS {
             return Vec::new();
         }
@@ -60,7 +62,13 @@ impl NotificationQueue {
     pub fn remove(&mut self, done: &Arc<Notification>) {
         if let Some(index) = self.pending.iter().position(|queued| Arc::ptr_eq(queued, done)) {
             self.pending.remove(index);
+            self.revision += 1;
         }
+    }
+
+    /// Returns a number that increases whenever a notification is added to this queue or removed from it.
+    pub fn revision(&self) -> u64 {
+        self.revision
     }
 
     /// Returns all queued notifications.
@@ -125,6 +133,17 @@ mod tests {
         queue.remove(&first);
         queue.remove(&first);
         assert_eq!(queue.pending().count(), MAX_PENDING_NOTIFICATIONS - 1);
+    }
+
+    #[test]
+    fn revision_changes_only_with_the_contents() {
+        let (mut queue, notification) =
+            (NotificationQueue::default(), sample_notification(AlertEvent::Fired, "a"));
+        queue.push(Arc::clone(&notification));
+        assert_eq!(queue.revision(), 1);
+        queue.remove(&notification);
+        queue.remove(&notification);
+        assert_eq!(queue.revision(), 2);
     }
 
     #[test]
