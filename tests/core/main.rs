@@ -13,6 +13,7 @@ mod probing;
 #[path = "../support/mod.rs"]
 mod support;
 
+mod alert_cache;
 mod alert_conditions;
 mod alert_flapping;
 mod alert_isolation;

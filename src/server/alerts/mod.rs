@@ -22,7 +22,7 @@ use tokio::sync::watch;
 
 pub(crate) use steerdns_io::clock::unix_now;
 
-use self::notifiers::NotifierSet;
+use self::notifiers::{NotifierSet, QueueRevisions};
 use crate::context::ServerContext;
 use crate::fleet::FleetHandle;
 use crate::fleet::dedup::AlertDeduplicator;
@@ -32,13 +32,17 @@ use crate::stats::ServerStats;
 use steerdns_config::diagnostic::render;
 use steerdns_config::diagnostic::{Diagnostic, Severity};
 use steerdns_core::authority::snapshot::{Snapshot, SnapshotCell};
+use steerdns_core::observability::alert::active::ActiveAlerts;
+use steerdns_core::observability::alert::batch::ConditionBatch;
 use steerdns_core::observability::alert::clock::clock_skew_condition;
 use steerdns_core::observability::alert::condition::AlertCondition;
 use steerdns_core::observability::alert::evaluate::{
-    ConfigErrorSummary, DatabaseBuildDate, failed_expectation_condition, health_conditions,
+    ConfigErrorSummary, DatabaseBuildDate, HealthConditions, failed_expectation_condition,
     probe_lag_condition, rejected_reload_condition, stale_database_conditions, stale_measurement_conditions,
 };
-use steerdns_core::observability::alert::expiry::expiry_conditions;
+use steerdns_core::observability::alert::expiry::{
+    certificate_expiry_conditions, override_expiry_conditions,
+};
 use steerdns_core::observability::alert::file_faults::{
     FileFault, listener_certificate_condition, lost_state_conditions, unusable_source_conditions,
     unwritable_state_condition,
@@ -62,7 +66,7 @@ use steerdns_core::observability::alert::withdrawal::long_withdrawal_condition;
 use steerdns_core::observability::eviction::hook::EvictionHook;
 use steerdns_io::admin::events::EventKind;
 use steerdns_io::load::LoadedConfig;
-use steerdns_io::state::{self, ALERTS_FILE, StoredAlerts};
+use steerdns_io::state::{self, ALERTS_FILE, PeerIncidents, StoredAlerts};
 use steerdns_net::listen::is_address_assigned;
 
 /// How often alert conditions are evaluated. A problem that ends sooner needs no alert.
@@ -201,7 +205,8 @@ async fn run_alerting(
         tracing::warn!(target: "steerdns::server::alerting", "{error}");
         StoredAlerts::default()
     });
-    let mut persister = AlertStatePersister { state_dir, state_writer, last: Arc::new(stored.clone()) };
+    let mut persister =
+        AlertStatePersister { state_dir, state_writer, last: Arc::new(stored.clone()), revisions: None };
     let mut manager = AlertManager::new(inputs.config.timing);
     let mut flapping = FlapMonitor::from_stored(&stored.reported, Instant::now());
     let mut restored_conditions = RestoredSecondaryAlerts::from_stored(&stored.reported, Instant::now());
@@ -218,14 +223,15 @@ async fn run_alerting(
     );
     let mut unlocated = UnlocatedMonitor::default();
     let mut masked = MaskedNameMonitor::default();
+    // The manager's revision when its alerts were last shared, and whether this server was in a fleet then.
+    let mut last_shared = None;
     loop {
         tokio::select! {
             _ = tick.tick() => {}
             _ = shutdown.wait_for(|shutdown| *shutdown) => break,
         }
-        // With thousands of alerts and dozens of receivers, one evaluation takes longer than `EVAL_INTERVAL`.
-        // The runtime's sockets and tasks, including the fleet's, must not wait for it, and a pause must
-        // follow it.
+        // An evaluation is slow when thousands of alerts change. The runtime's sockets and tasks, including the
+        // fleet's, must not wait for it, and a pause must follow it.
         tokio::task::block_in_place(|| {
             let inputs = Arc::clone(&inputs_rx.borrow_and_update());
             let now = unix_now();
@@ -244,41 +250,38 @@ async fn run_alerting(
                 &server_wide,
                 Instant::now(),
             ));
-            let conditions = health_cache.get_or_compute(&snapshot, now);
-            server_wide.extend(
-                conditions.iter().flat_map(|own| flapping.update(&snapshot, own, Instant::now(), now)),
-            );
+            let derived = health_cache.get_or_compute(&snapshot, &current_alerts, now);
+            if let Some(SnapshotConditions { health, .. }) = derived {
+                server_wide.extend(flapping.update(&snapshot, &health.broad, Instant::now(), now));
+            }
             // `/status` lists these conditions immediately, even though alerts wait for the first probes.
             current_alerts.set_external_conditions(server_wide.clone());
-            if let Some(conditions) = conditions {
-                let terms = expiry_conditions(&snapshot, Instant::now(), now);
-                let mut active = [conditions, &terms, &server_wide].concat();
-                add_traffic_shares(&mut active, &snapshot, &stats.cluster_shares());
-                manager.update_conditions(active, now);
+            if let Some(SnapshotConditions { health, certificates }) = derived {
+                let overrides = override_expiry_conditions(&snapshot, Instant::now(), now);
+                let mut others = [health.broad.as_slice(), &overrides, &server_wide].concat();
+                add_traffic_shares(&mut others, &snapshot, &stats.cluster_shares());
+                let mut batches = health.nodes.clone();
+                batches.extend([Arc::clone(certificates), others.into()]);
+                manager.update_batches(batches, now);
             }
             let due = manager.tick(now);
             due.iter().for_each(|notification| log_notification(notification, &stats));
             dedup.dispatch(due, fleet.get(), &notifiers, Instant::now());
             let is_in_fleet = fleet.get().is_some();
-            let mark_shared = |alert: Alert| Alert {
-                is_shared: is_in_fleet && !alert.identity.kind.is_server_local(),
-                ..alert
-            };
-            notifiers.set_firing_alerts(manager.firing_alerts().into_iter().map(mark_shared).collect());
-            current_alerts.set_stages(manager.stages());
-            persister.persist_if_changed(StoredAlerts {
-                reported: manager.alerts_to_store(),
-                waiting: notifiers.undelivered(),
-                incidents: dedup.incidents(),
-            });
+            let current = (manager.revision(), is_in_fleet);
+            if last_shared.replace(current) != Some(current) {
+                let mark_shared = |alert: Alert| Alert {
+                    is_shared: is_in_fleet && !alert.identity.kind.is_server_local(),
+                    ..alert
+                };
+                notifiers.set_firing_alerts(manager.firing_alerts().into_iter().map(mark_shared).collect());
+                current_alerts.set_stages(manager.stages());
+            }
+            persister.persist_if_changed(&manager, &notifiers, dedup.incidents());
         });
         tick.reset();
     }
-    persister.persist_if_changed(StoredAlerts {
-        reported: manager.alerts_to_store(),
-        waiting: notifiers.undelivered(),
-        incidents: dedup.incidents(),
-    });
+    persister.persist_if_changed(&manager, &notifiers, dedup.incidents());
 }
 
 /// Collects the alert conditions of this server itself, which do not depend on node health, such as a
@@ -356,20 +359,35 @@ const CONDITION_CACHE_TTL: Duration = Duration::from_secs(5);
 struct HealthConditionCache {
     /// The snapshot, and the Unix time at which its conditions were computed.
     computed_for: Option<(Arc<Snapshot>, Duration)>,
-    conditions: Vec<AlertCondition>,
+    conditions: SnapshotConditions,
+}
+
+/// The conditions of a snapshot that take a pass over all nodes to derive.
+#[derive(Default)]
+struct SnapshotConditions {
+    health: HealthConditions,
+    certificates: ConditionBatch,
 }
 
 impl HealthConditionCache {
-    /// Returns the alert conditions that arise from node health in `snapshot`, reusing a recent result for
-    /// the same snapshot. Returns `None` while the first probes after startup are still running. `now` is
-    /// Unix time.
-    fn get_or_compute(&mut self, snapshot: &Arc<Snapshot>, now: Duration) -> Option<&[AlertCondition]> {
+    /// Returns the alert conditions that arise from the health and certificates of the nodes in `snapshot`,
+    /// reusing a recent result for the same snapshot, and what `alerts` has for unchanged clusters. Returns
+    /// `None` while the first probes after startup are still running. `now` is Unix time.
+    fn get_or_compute(
+        &mut self,
+        snapshot: &Arc<Snapshot>,
+        alerts: &ActiveAlerts,
+        now: Duration,
+    ) -> Option<&SnapshotConditions> {
         let is_fresh = |(last, computed_at): &(Arc<Snapshot>, Duration)| {
             Arc::ptr_eq(last, snapshot)
                 && now.checked_sub(*computed_at).is_some_and(|age| age < CONDITION_CACHE_TTL)
         };
         if !self.computed_for.as_ref().is_some_and(is_fresh) {
-            self.conditions = health_conditions(snapshot, Instant::now(), now)?;
+            self.conditions = SnapshotConditions {
+                health: alerts.health_conditions(snapshot, Instant::now(), now)?,
+                certificates: certificate_expiry_conditions(snapshot, Instant::now(), now).into(),
+            };
             self.computed_for = Some((Arc::clone(snapshot), now));
         }
         Some(&self.conditions)
@@ -381,12 +399,27 @@ struct AlertStatePersister {
     state_dir: PathBuf,
     state_writer: Arc<StateWriter>,
     last: Arc<StoredAlerts>,
+    /// The revisions of the alert manager and the notification queues that `last` reflects.
+    revisions: Option<(u64, QueueRevisions)>,
 }
 
 impl AlertStatePersister {
-    /// Queues a write of the alert state `current` to the state directory, so that it survives a restart,
-    /// unless it equals the previous state.
-    fn persist_if_changed(&mut self, current: StoredAlerts) {
+    /// Queues a write of the alert state to the state directory, so that it survives a restart, unless it
+    /// equals the previous state. That state consists of the alerts that `manager` has reported, the
+    /// notifications that `notifiers` have yet to deliver, and the `incidents` that fleet peers opened.
+    fn persist_if_changed(
+        &mut self,
+        manager: &AlertManager,
+        notifiers: &NotifierSet,
+        incidents: Arc<PeerIncidents>,
+    ) {
+        let revisions = Some((manager.revision(), notifiers.queue_revisions()));
+        if revisions == self.revisions && incidents == self.last.incidents {
+            return;
+        }
+        self.revisions = revisions;
+        let current =
+            StoredAlerts { reported: manager.alerts_to_store(), waiting: notifiers.undelivered(), incidents };
         if current == *self.last {
             return;
         }

@@ -1,6 +1,7 @@
 //! A one-line summary of the server's state, for `systemctl status`.
 #![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
+use std::sync::Arc;
 use std::time::Instant;
 
 use crate::stats::ServerStats;
@@ -10,7 +11,7 @@ use steerdns_core::health::verdict::Verdict;
 
 /// Formats the server's state as one line, such as `serving 2 zones; 35 of 36 targets up`, followed by a
 /// summary of any problems. A target is one health check of one node address.
-pub(crate) fn format_status_line(snapshot: &Snapshot, stats: &ServerStats) -> String {
+pub(crate) fn format_status_line(snapshot: &Arc<Snapshot>, stats: &ServerStats) -> String {
     let all_targets =
         || snapshot.pools.iter().flat_map(|pools| &pools.targets).filter(|target| !target.is_starting);
     let is_up = |verdict: Verdict| matches!(verdict, Verdict::Up | Verdict::Suspect { .. });
@@ -24,9 +25,8 @@ pub(crate) fn format_status_line(snapshot: &Snapshot, stats: &ServerStats) -> St
         line += &format!("; not ready ({cause})");
     }
     let now = Instant::now();
-    let summary = stats.alerts().summarize_problems(snapshot, now, stats.to_unix_time(now));
-    if summary.problem_count() > 0 {
-        line += &format!("; {}", summary.one_line_summary());
+    if let Some(problems) = stats.alerts().problem_line(snapshot, now, stats.to_unix_time(now)) {
+        line += &format!("; {problems}");
     }
     line
 }

@@ -40,8 +40,8 @@ impl ServerStats {
         let probe_lag = self.probe_lag(now);
         let shares = self.cluster_shares();
         let served = ViewerImpactAnalyzer::new(snapshot);
-        let alert = |(alert, stage): (Alert, AlertStage)| {
-            ActiveProblem::from_alert(&alert, stage, served.condition_impact(&alert.identity))
+        let alert = |(alert, stage): &(Alert, AlertStage)| {
+            ActiveProblem::from_alert(alert, *stage, served.condition_impact(&alert.identity))
         };
         let by_cluster = totals.steered_counts_by_cluster(&answer_labels).into_iter();
         let commit = |commit: &GitCommit| status::CommitStatus {
@@ -69,7 +69,7 @@ impl ServerStats {
             probes_behind_s: (probe_lag >= LAG_ALERT_THRESHOLD).then_some(probe_lag.as_secs_f64()),
             udp: self.udp.active_engine(),
             account: overview,
-            alerts: self.alerts.stages().into_iter().map(alert).collect(),
+            alerts: self.alerts.stages().values().map(alert).collect(),
             answered: totals.answered_count(),
             answers_by_cluster: by_cluster
                 .map(|((cluster, reason), answers)| status::ClusterAnswerCount {

@@ -1,13 +1,14 @@
 //! Shares the active alerts and the notification counters with `/status` and `/metrics`.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
 
+use super::batch::{ConditionBatch, NodeConditionCache, are_batches_equivalent};
 use super::condition::{AlertCondition, AlertKind};
-use super::evaluate::health_conditions;
+use super::evaluate::{HealthConditions, evaluate_health};
 use super::expiry::expiry_conditions;
-use super::manager::AlertStage;
+use super::manager::{AlertStage, AlertStages};
 use super::notification::Alert;
 use super::summary::ProblemSummary;
 use super::traffic_share::add_traffic_shares;
@@ -19,7 +20,9 @@ use crate::observability::shares::ClusterShares;
 /// The active alerts, and notification counters for each receiver.
 #[derive(Debug, Default)]
 pub struct ActiveAlerts {
-    stages: Mutex<Vec<(Alert, AlertStage)>>,
+    stages: Mutex<Arc<AlertStages>>,
+    node_conditions: Mutex<NodeConditionCache>,
+    last_problem_line: Mutex<Option<CachedProblemLine>>,
     /// The clusters' shares of traffic, which the alerts about failed clusters quote.
     cluster_shares: Mutex<Arc<ClusterShares>>,
     /// The conditions that are not derived from a snapshot.
@@ -27,6 +30,15 @@ pub struct ActiveAlerts {
     /// Counters by receiver name. Entries are never removed, so that a reload loses no counts; operators
     /// configure few receivers.
     receivers: Mutex<BTreeMap<Arc<str>, Arc<ReceiverCounters>>>,
+}
+
+/// A result of [`ActiveAlerts::problem_line`], and what it was computed from.
+#[derive(Debug)]
+struct CachedProblemLine {
+    snapshot: Weak<Snapshot>,
+    stages: Weak<AlertStages>,
+    conditions: Vec<ConditionBatch>,
+    line: Option<String>,
 }
 
 counters! {
@@ -50,6 +62,8 @@ pub type ReceiverCounters = [Counter; NotificationCount::LEN];
 impl ActiveAlerts {
     /// Replaces the active alerts, each with its stage: pending, inhibited, firing or ending.
     pub fn set_stages(&self, stages: Vec<(Alert, AlertStage)>) {
+        let by_key = stages.into_iter().map(|(alert, stage)| (alert.identity.clone(), (alert, stage)));
+        let stages = Arc::new(by_key.collect());
         *lock_ignore_poison(&self.stages) = stages;
     }
 
@@ -60,8 +74,8 @@ impl ActiveAlerts {
     }
 
     /// Returns the active alerts, each with its stage: pending, inhibited, firing or ending.
-    pub fn stages(&self) -> Vec<(Alert, AlertStage)> {
-        lock_ignore_poison(&self.stages).clone()
+    pub fn stages(&self) -> Arc<AlertStages> {
+        Arc::clone(&lock_ignore_poison(&self.stages))
     }
 
     /// Replaces the server-wide alert conditions, which cannot be derived from a snapshot of the
@@ -80,6 +94,18 @@ impl ActiveAlerts {
         Arc::clone(&lock_ignore_poison(&self.cluster_shares))
     }
 
+    /// Derives the alert conditions from node health in `snapshot`, reusing those about the nodes of unchanged
+    /// clusters. Returns `None` while the first probes after startup are still running. `now` and `unix_time`
+    /// must be the same moment.
+    pub fn health_conditions(
+        &self,
+        snapshot: &Snapshot,
+        now: Instant,
+        unix_time: Duration,
+    ) -> Option<HealthConditions> {
+        evaluate_health(snapshot, &mut lock_ignore_poison(&self.node_conditions), now, unix_time)
+    }
+
     /// Summarizes all current problems. `now` and `unix_time` must be the same moment.
     pub fn summarize_problems(
         &self,
@@ -87,18 +113,56 @@ impl ActiveAlerts {
         now: Instant,
         unix_time: Duration,
     ) -> ProblemSummary {
-        let mut conditions = health_conditions(snapshot, now, unix_time).unwrap_or_default();
-        add_traffic_shares(&mut conditions, snapshot, &self.cluster_shares());
-        conditions.extend(expiry_conditions(snapshot, now, unix_time));
-        conditions.extend(lock_ignore_poison(&self.external_conditions).iter().cloned());
-        let stages = self.stages().into_iter().map(|(alert, stage)| (alert.identity, (stage, alert.since)));
-        ProblemSummary::new(snapshot, &conditions, &stages.collect())
+        let (health, others) = self.collect_conditions(snapshot, now, unix_time);
+        ProblemSummary::new(snapshot, health.in_reporting_order().into_iter().chain(&others), &self.stages())
+    }
+
+    /// Returns one line that summarizes all current problems, or `None` if all of them are informational.
+    /// Reuses the last result if nothing has changed. `now` and `unix_time` must be the same moment.
+    pub fn problem_line(
+        &self,
+        snapshot: &Arc<Snapshot>,
+        now: Instant,
+        unix_time: Duration,
+    ) -> Option<String> {
+        let (health, others) = self.collect_conditions(snapshot, now, unix_time);
+        let mut conditions = health.nodes.clone();
+        conditions.extend([health.broad.as_slice(), others.as_slice()].map(ConditionBatch::from));
+        let (stages, mut cached) = (self.stages(), lock_ignore_poison(&self.last_problem_line));
+        if let Some(last) = &*cached
+            && last.snapshot.as_ptr() == Arc::as_ptr(snapshot)
+            && last.stages.as_ptr() == Arc::as_ptr(&stages)
+            && are_batches_equivalent(&last.conditions, &conditions)
+        {
+            return last.line.clone();
+        }
+        let summary =
+            ProblemSummary::new(snapshot, health.in_reporting_order().into_iter().chain(&others), &stages);
+        let line = (summary.problem_count() > 0).then(|| summary.one_line_summary());
+        let (snapshot, stages) = (Arc::downgrade(snapshot), Arc::downgrade(&stages));
+        *cached = Some(CachedProblemLine { snapshot, stages, conditions, line: line.clone() });
+        line
+    }
+
+    /// Returns all active alert conditions: those that are derived from node health in `snapshot`, and the
+    /// others. `now` and `unix_time` must be the same moment.
+    fn collect_conditions(
+        &self,
+        snapshot: &Snapshot,
+        now: Instant,
+        unix_time: Duration,
+    ) -> (HealthConditions, Vec<AlertCondition>) {
+        let mut health = self.health_conditions(snapshot, now, unix_time).unwrap_or_default();
+        add_traffic_shares(&mut health.broad, snapshot, &self.cluster_shares());
+        let mut others = expiry_conditions(snapshot, now, unix_time);
+        others.extend(lock_ignore_poison(&self.external_conditions).iter().cloned());
+        (health, others)
     }
 
     /// Writes the firing-alert gauges and the notification counters.
     pub fn write_metrics(&self, exposition: &mut Exposition) {
         let mut counts = BTreeMap::new();
-        for (alert, stage) in lock_ignore_poison(&self.stages).iter() {
+        for (alert, stage) in self.stages().values() {
             *counts.entry(alert.identity.kind).or_insert(0u64) +=
                 u64::from(matches!(stage, AlertStage::Firing | AlertStage::Ending));
         }

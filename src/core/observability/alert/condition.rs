@@ -530,11 +530,12 @@ const MAX_SUMMARY_CHARS: usize = 300;
 /// Truncates `text` and replaces its control characters with spaces, which yields one short line. The text
 /// may come from the network.
 pub fn sanitize_line(text: &str) -> String {
-    let mut line: String = text.chars().take(MAX_SUMMARY_CHARS).collect();
-    if line.len() < text.len() {
+    let end = text.char_indices().nth(MAX_SUMMARY_CHARS).map_or(text.len(), |(offset, _)| offset);
+    let mut line = text[..end].replace(char::is_control, " ");
+    if end < text.len() {
         line.push('…');
     }
-    line.chars().map(|character| if character.is_control() { ' ' } else { character }).collect()
+    line
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use super::batch::{ConditionBatch, NodeConditionCache};
 use super::condition::{
     AffectedCluster, AffectedRegion, AlertCondition, AlertKey, AlertKind, AlertLabel, sanitize_line,
 };
@@ -46,6 +47,25 @@ pub struct ConfigErrorSummary {
     pub other_error_count: usize,
 }
 
+/// The conditions that are derived from node health in a snapshot.
+#[derive(Clone, Debug, Default)]
+pub struct HealthConditions {
+    /// The conditions about clusters, services, checks and this server.
+    pub broad: Vec<AlertCondition>,
+    /// The conditions about single nodes, with one batch for each pool.
+    pub nodes: Vec<ConditionBatch>,
+}
+
+impl HealthConditions {
+    /// Returns all these alert conditions in the order in which they are reported, which is by kind.
+    pub(super) fn in_reporting_order(&self) -> Vec<&AlertCondition> {
+        let nodes = self.nodes.iter().flat_map(|batch| batch.iter());
+        let mut conditions: Vec<_> = self.broad.iter().chain(nodes).collect();
+        conditions.sort_by_key(|condition| condition.identity.kind);
+        conditions
+    }
+}
+
 /// Returns the alert conditions derived from node health in a snapshot, such as nodes or clusters that are
 /// down, or `None` while the first probes after startup are still running. `now` and `unix_time` must be the
 /// same moment.
@@ -54,6 +74,19 @@ pub fn health_conditions(
     now: Instant,
     unix_time: Duration,
 ) -> Option<Vec<AlertCondition>> {
+    let conditions = evaluate_health(snapshot, &mut NodeConditionCache::default(), now, unix_time)?;
+    Some(conditions.in_reporting_order().into_iter().cloned().collect())
+}
+
+/// Derives the alert conditions from node health in a snapshot, or returns `None` while the first probes after
+/// startup are still running. The conditions about the nodes of unchanged clusters come from `cache`. `now`
+/// and `unix_time` must be the same moment.
+pub fn evaluate_health(
+    snapshot: &Snapshot,
+    cache: &mut NodeConditionCache,
+    now: Instant,
+    unix_time: Duration,
+) -> Option<HealthConditions> {
     if snapshot.is_warming_up {
         return None;
     }
@@ -74,6 +107,7 @@ pub fn health_conditions(
         let since = last.map_or(unix_time, to_unix_time);
         conditions.push(all_down_condition(snapshot, group, &pools, analyzer.group_impact(index), since));
     }
+    let mut nodes = Vec::new();
     for pool in &pools {
         let affected = &all_clusters[usize::from(pool.id.0)];
         let outage = outages.get(&pool.key());
@@ -91,23 +125,22 @@ pub fn health_conditions(
                 is_inhibited: is_inhibited_by_all_down(snapshot, pool),
             });
         }
-        for member in pool.members().filter(|member| !member.is_withdrawn()) {
-            // A node that has left its inventory is expected to go down.
-            if member.node.origin.is_departing() {
-                continue;
-            }
-            let (kind, since) = match (pool.down_since(&member), pool.failing_since(&member)) {
-                (Some(since), _) => (AlertKind::NodeDown, since),
-                (None, Some(since)) => (AlertKind::NodePartlyFailing, since),
-                (None, None) => continue,
+        let describe_node = |member: PoolMember<'_>| {
+            let (kind, since) = match pool.down_since(&member) {
+                Some(since) => (AlertKind::NodeDown, since),
+                None => (AlertKind::NodePartlyFailing, pool.failing_since(&member)?),
             };
-            conditions.push(AlertCondition {
+            Some(AlertCondition {
                 since: to_unix_time(since),
                 place: Some(affected.clone()),
                 is_inhibited: outage.is_some(),
                 ..node_condition(kind, pool, &member, &analyzer)
-            });
-        }
+            })
+        };
+        // A node that has left its inventory is expected to go down.
+        let members =
+            pool.members().filter(|member| !member.is_withdrawn() && !member.node.origin.is_departing());
+        nodes.push(cache.get_or_derive(snapshot, pool, || members.filter_map(describe_node).collect()));
     }
     conditions.extend(names_down_conditions(snapshot, &analyzer, unix_time));
     conditions.extend(incomplete_ipv6_conditions(snapshot, &analyzer, unix_time));
@@ -116,8 +149,7 @@ pub fn health_conditions(
     conditions.extend(all_overridden_conditions(snapshot, to_unix_time));
     conditions.extend(unprobeable_check_conditions(snapshot, now, unix_time));
     retain_used_clusters(&mut conditions, snapshot);
-    conditions.sort_by_key(|condition| condition.identity.kind);
-    Some(conditions)
+    Some(HealthConditions { broad: conditions, nodes })
 }
 
 /// Returns a condition for each GeoIP database that is older than `max_age`.

@@ -17,6 +17,18 @@ const CRITICAL_EXPIRY_WINDOW: Duration = Duration::from_secs(2 * 86_400);
 /// Returns the alert conditions for nodes' TLS certificates that expire soon, and for operator overrides
 /// (such as drains) that are expiring or have expired. `now` and `unix_time` must be the same moment.
 pub fn expiry_conditions(snapshot: &Snapshot, now: Instant, unix_time: Duration) -> Vec<AlertCondition> {
+    let mut conditions = certificate_expiry_conditions(snapshot, now, unix_time);
+    conditions.extend(override_expiry_conditions(snapshot, now, unix_time));
+    conditions
+}
+
+/// Returns the alert conditions for nodes' TLS certificates that expire soon. `now` and `unix_time` must be
+/// the same moment.
+pub fn certificate_expiry_conditions(
+    snapshot: &Snapshot,
+    now: Instant,
+    unix_time: Duration,
+) -> Vec<AlertCondition> {
     let all_clusters = describe_clusters(&snapshot.plan.inventory);
     let mut conditions = Vec::new();
     for (id, pools) in (0..).map(ClusterId).zip(&snapshot.pools) {
@@ -33,6 +45,17 @@ pub fn expiry_conditions(snapshot: &Snapshot, now: Instant, unix_time: Duration)
         }
     }
     retain_used_clusters(&mut conditions, snapshot);
+    conditions
+}
+
+/// Returns the alert conditions for operator overrides (such as drains) that are expiring or have expired.
+/// `now` and `unix_time` must be the same moment.
+pub fn override_expiry_conditions(
+    snapshot: &Snapshot,
+    now: Instant,
+    unix_time: Duration,
+) -> Vec<AlertCondition> {
+    let mut conditions = Vec::new();
     // If a newer override has the same target, the expiry of the older one changes nothing.
     let is_newest = |live: &&Arc<RuntimeOverride>| {
         let newer = snapshot.overrides.iter().rev().take_while(|other| !Arc::ptr_eq(other, live));

@@ -11,6 +11,8 @@
 //!           --`resolve_after` elapsed, and `group_wait` unless its whole group cleared--> (none): reported as resolved
 //!             (no `resolve_after` for the expiry of an override: the next occurrence is a new alert)
 //! ```
+//!
+//! While the conditions stay the same, a tick costs nothing until the next notification can be due.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,6 +20,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::batch::{ConditionBatch, are_batches_equivalent};
 use super::condition::{AlertCondition, AlertKey, AlertKind, AlertLabel};
 use super::notification::{
     AffectedCount, Alert, AlertEvent, AlertGroup, AlertScope, MAX_LISTED_ALERTS, Notification,
@@ -34,10 +37,17 @@ const CLOCK_JUMP_THRESHOLD: Duration = Duration::from_secs(60);
 pub struct AlertManager {
     timing: AlertTiming,
     alerts: BTreeMap<AlertKey, TrackedAlert>,
-    /// Whether the current conditions have been received. Until then, no restored alert can resolve.
-    has_conditions: bool,
+    /// How often the current conditions have been received. Until they have, no restored alert can resolve.
+    update_count: u64,
+    /// The current conditions, if they came from [`AlertManager::update_batches`].
+    batches: Option<Vec<ConditionBatch>>,
     /// The time of the last call.
     last_call: Option<Duration>,
+    /// The time of the last tick.
+    last_tick: Duration,
+    /// No notification is due before this time, unless the conditions or the timing change.
+    quiet_until: Duration,
+    revision: u64,
 }
 
 /// A condition and its phase.
@@ -45,11 +55,22 @@ pub struct AlertManager {
 struct TrackedAlert {
     condition: AlertCondition,
     phase: AlertPhase,
+    /// The number of the last update that listed the condition.
+    last_update: u64,
+}
+
+impl TrackedAlert {
+    /// Returns whether this alert is included when receivers are reminded that its group is still firing.
+    fn is_repeatable(&self) -> bool {
+        matches!(self.phase, AlertPhase::Reported { cleared_at: None, .. })
+            && !self.condition.is_inhibited
+            && !self.condition.identity.kind.is_advisory()
+    }
 }
 
 #[derive(Clone, Debug)]
 enum AlertPhase {
-    /// The condition has not been reported yet.
+    /// The condition has not been reported yet. `hold_start` is ignored while it is inhibited.
     Pending { hold_start: Duration },
     /// The condition was reported in `group`, most recently at `reported_at`. `cleared_at` is `None` while it
     /// is active.
@@ -86,6 +107,9 @@ pub enum AlertStage {
     Ending,
 }
 
+/// All tracked alerts, each with its stage.
+pub type AlertStages = BTreeMap<AlertKey, (Alert, AlertStage)>;
+
 /// A reported alert, as stored in the state file.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct StoredAlert {
@@ -106,51 +130,76 @@ impl AlertManager {
 
     /// Replaces the delays after which alerts fire, resolve, are grouped and are repeated.
     pub fn set_timing(&mut self, timing: AlertTiming) {
-        self.timing = timing;
+        if timing != self.timing {
+            (self.timing, self.quiet_until) = (timing, Duration::ZERO);
+        }
+    }
+
+    /// Returns a number that increases whenever the tracked alerts or their stages may have changed, so that
+    /// callers need not copy thousands of unchanged alerts.
+    pub fn revision(&self) -> u64 {
+        self.revision
     }
 
     /// Restores the alerts that were firing before a restart. No new notification is sent for them, and they
     /// resolve after the `resolve_after` delay unless their problems are detected again.
     pub fn restore(&mut self, stored: Vec<StoredAlert>, now: Duration) {
         self.advance_clock(now);
+        self.batches = None;
         for StoredAlert { condition, group, at: reported_at } in stored {
             // The clock may have been set back, which must not delay the reminder indefinitely.
             let phase =
                 AlertPhase::Reported { group, reported_at: reported_at.min(now), cleared_at: Some(now) };
-            self.alerts.insert(condition.identity.clone(), TrackedAlert { condition, phase });
+            self.alerts.insert(condition.identity.clone(), TrackedAlert { condition, phase, last_update: 0 });
         }
+        self.record_change();
+    }
+
+    /// Gives the alert manager all problems (alert conditions) that are `active` at `now`, like
+    /// [`AlertManager::update_conditions`], but in shared batches. Does nothing if they are the same as in the
+    /// last call, which costs little to determine if the large batches are reused.
+    pub fn update_batches(&mut self, active: Vec<ConditionBatch>, now: Duration) {
+        if !self.batches.as_ref().is_some_and(|last| are_batches_equivalent(last, &active)) {
+            self.update_conditions(active.concat(), now);
+        }
+        self.batches = Some(active);
     }
 
     /// Gives the alert manager the complete list of problems (alert conditions) that are `active` at `now`.
-    /// Any other condition is considered cleared.
+    /// Any other condition is considered cleared. The list applies until the next call.
     pub fn update_conditions(&mut self, active: Vec<AlertCondition>, now: Duration) {
         self.advance_clock(now);
-        self.has_conditions = true;
-        let mut seen = BTreeSet::new();
+        self.record_change();
+        self.batches = None;
+        self.update_count += 1;
+        let last_update = self.update_count;
         for condition in active {
-            let key = condition.identity.clone();
-            seen.insert(key.clone());
-            match self.alerts.get_mut(&key) {
-                Some(alert) => {
-                    let since = alert.condition.since;
-                    alert.condition = AlertCondition { since, ..condition };
-                    if let AlertPhase::Reported { cleared_at, .. } = &mut alert.phase {
-                        *cleared_at = None;
-                    }
+            let Some(alert) = self.alerts.get_mut(&condition.identity) else {
+                let phase = AlertPhase::Pending { hold_start: now };
+                self.alerts
+                    .insert(condition.identity.clone(), TrackedAlert { condition, phase, last_update });
+                continue;
+            };
+            match &mut alert.phase {
+                AlertPhase::Pending { hold_start } if alert.condition.is_inhibited => {
+                    *hold_start = self.last_tick.max(*hold_start);
                 }
-                None => {
-                    let phase = AlertPhase::Pending { hold_start: now };
-                    self.alerts.insert(key, TrackedAlert { condition, phase });
-                }
+                AlertPhase::Pending { .. } => {}
+                AlertPhase::Reported { cleared_at, .. } => *cleared_at = None,
             }
+            alert.condition = AlertCondition { since: alert.condition.since, ..condition };
+            alert.last_update = last_update;
         }
-        self.alerts.retain(|key, alert| match &mut alert.phase {
-            AlertPhase::Pending { .. } => seen.contains(key),
-            AlertPhase::Reported { cleared_at, .. } => {
-                if !seen.contains(key) {
-                    *cleared_at = cleared_at.or(Some(now));
+        self.alerts.retain(|_, alert| {
+            let is_active = alert.last_update == last_update;
+            match &mut alert.phase {
+                AlertPhase::Pending { .. } => is_active,
+                AlertPhase::Reported { cleared_at, .. } => {
+                    if !is_active {
+                        cleared_at.get_or_insert(now);
+                    }
+                    true
                 }
-                true
             }
         });
     }
@@ -159,16 +208,17 @@ impl AlertManager {
     /// resolved alerts first.
     pub fn tick(&mut self, now: Duration) -> Vec<Notification> {
         self.advance_clock(now);
-        for alert in self.alerts.values_mut() {
-            if let AlertPhase::Pending { hold_start } = &mut alert.phase
-                && alert.condition.is_inhibited
-            {
-                *hold_start = now;
-            }
+        self.last_tick = now;
+        if now < self.quiet_until {
+            return Vec::new();
         }
-        let mut due = if self.has_conditions { self.resolve_cleared_alerts(now) } else { Vec::new() };
+        let mut due = if self.update_count > 0 { self.resolve_cleared_alerts(now) } else { Vec::new() };
         due.extend(self.fire_due_alerts(now));
         due.extend(self.repeat_firing_alerts(now));
+        if !due.is_empty() {
+            self.record_change();
+        }
+        self.quiet_until = self.earliest_notification_time(now);
         due
     }
 
@@ -205,6 +255,46 @@ impl AlertManager {
         reported.collect()
     }
 
+    /// Records that the tracked alerts have changed, so that the next tick examines them all.
+    fn record_change(&mut self) {
+        self.revision += 1;
+        self.quiet_until = Duration::ZERO;
+    }
+
+    /// Returns the earliest Unix time at which an alert can fire, repeat or resolve if the conditions stay the
+    /// same. The notifications that are due at `now` must have been produced.
+    fn earliest_notification_time(&self, now: Duration) -> Duration {
+        let due_times = self.alerts.iter().filter_map(|(key, alert)| {
+            let group_wait = self.timing.group_wait_for(key.kind);
+            match alert.phase {
+                AlertPhase::Pending { hold_start } if !alert.condition.is_inhibited => {
+                    Some(hold_start.saturating_add(self.timing.hold_for(key.kind)).saturating_add(group_wait))
+                }
+                AlertPhase::Reported { cleared_at: Some(cleared_at), .. } => {
+                    // The alert resolves without waiting if it is the last of its group.
+                    let due_time = cleared_at.saturating_add(self.timing.resolve_delay_for(key.kind));
+                    Some(if due_time > now { due_time } else { due_time.saturating_add(group_wait) })
+                }
+                AlertPhase::Pending { .. } | AlertPhase::Reported { .. } => None,
+            }
+        });
+        due_times.chain(self.reminder_times().into_values()).min().unwrap_or(Duration::MAX)
+    }
+
+    /// Returns the Unix time at which each group of firing alerts is next reported again. Omits groups without
+    /// an alert that is repeated.
+    fn reminder_times(&self) -> BTreeMap<&Arc<AlertGroup>, Duration> {
+        let mut groups: BTreeMap<&Arc<AlertGroup>, (Duration, bool)> = BTreeMap::new();
+        for alert in self.alerts.values() {
+            let AlertPhase::Reported { group, reported_at, .. } = &alert.phase else { continue };
+            let (last, is_repeatable) = groups.entry(group).or_default();
+            *last = (*last).max(*reported_at);
+            *is_repeatable |= alert.is_repeatable();
+        }
+        let repeatable = groups.into_iter().filter(|(_, (_, is_repeatable))| *is_repeatable);
+        repeatable.map(|(group, (last, _))| (group, last.saturating_add(self.timing.repeat))).collect()
+    }
+
     /// Records the current Unix time. If the clock was set back or has jumped ahead since the last call,
     /// shifts the times stored with all alerts by the same amount, so that the jump does not fire or resolve
     /// any.
@@ -217,6 +307,8 @@ impl AlertManager {
             *time =
                 if now < last { time.saturating_sub(last - now) } else { time.saturating_add(now - last) };
         };
+        self.record_change();
+        shift(&mut self.last_tick);
         for alert in self.alerts.values_mut() {
             shift(&mut alert.condition.since);
             match &mut alert.phase {
@@ -340,20 +432,22 @@ impl AlertManager {
     /// Returns a reminder for each group of alerts that is still firing when the configured `repeat` interval
     /// has passed since its last notification.
     fn repeat_firing_alerts(&mut self, now: Duration) -> Vec<Notification> {
-        let mut groups: BTreeMap<Arc<AlertGroup>, (Duration, Vec<AlertKey>)> = BTreeMap::new();
-        for (key, alert) in &self.alerts {
-            let AlertPhase::Reported { group, reported_at, cleared_at } = &alert.phase else { continue };
-            let (last, members) = groups.entry(Arc::clone(group)).or_default();
-            *last = (*last).max(*reported_at);
-            if cleared_at.is_none() && !alert.condition.is_inhibited && !key.kind.is_advisory() {
+        let due = self.reminder_times().into_iter().filter(|(_, due_time)| *due_time <= now);
+        let mut groups: BTreeMap<Arc<AlertGroup>, Vec<AlertKey>> =
+            due.map(|(group, _)| (Arc::clone(group), Vec::new())).collect();
+        if groups.is_empty() {
+            return Vec::new();
+        }
+        for (key, alert) in self.alerts.iter().filter(|(_, alert)| alert.is_repeatable()) {
+            if let AlertPhase::Reported { group, .. } = &alert.phase
+                && let Some(members) = groups.get_mut(group)
+            {
                 members.push(key.clone());
             }
         }
-        let repeat = self.timing.repeat;
-        groups.retain(|_, (last, members)| !members.is_empty() && last.saturating_add(repeat) <= now);
-        let counts = if groups.is_empty() { SummaryCounts::default() } else { self.compute_summary_counts() };
+        let counts = self.compute_summary_counts();
         let mut notifications = Vec::new();
-        for (group, (_, members)) in groups {
+        for (group, members) in groups {
             for key in &members {
                 let alert =
                     self.alerts.get_mut(key).expect("every member of an alert group is a tracked alert");
@@ -443,4 +537,87 @@ fn grouping_scope(
         .filter(|region| regional_outages.contains(region))
         .map(|(_, region_key)| AlertScope::Region(region_key));
     Some(region.unwrap_or_else(|| AlertScope::Cluster(Arc::clone(&affected.cluster))))
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::observability::alert::condition::AffectedCluster;
+
+    const TIMING: AlertTiming = AlertTiming {
+        hold: Duration::from_secs(6),
+        resolve_after: Duration::from_secs(8),
+        group_wait: Duration::from_secs(4),
+        repeat: Duration::from_secs(25),
+    };
+
+    /// Returns the condition that the node with `number` is down. Each cluster has four nodes.
+    fn node_down(number: usize, is_inhibited: bool) -> AlertCondition {
+        let labels = vec![(AlertLabel::Node, number.to_string().into())];
+        AlertCondition {
+            identity: AlertKey { kind: AlertKind::NodeDown, labels },
+            summary: String::new(),
+            since: Duration::ZERO,
+            place: Some(AffectedCluster { cluster: (number / 4).to_string().into(), nodes: 4, region: None }),
+            is_inhibited,
+        }
+    }
+
+    #[test]
+    fn lasting_outage_is_examined_only_when_a_notification_is_due() {
+        let mut manager = AlertManager::new(TIMING);
+        let nodes: ConditionBatch = (0..100).map(|number| node_down(number, number == 0)).collect();
+        let (mut examined, mut changed) = (Vec::new(), Vec::new());
+        for second in 0..70 {
+            let (now, revision) = (Duration::from_secs(second), manager.revision());
+            let recomputed = AlertCondition { since: now, ..node_down(100, false) };
+            manager.set_timing(TIMING);
+            manager.update_batches(vec![Arc::clone(&nodes), Arc::from([recomputed])], now);
+            examined.extend((now >= manager.quiet_until).then_some(second));
+            manager.tick(now);
+            changed.extend((manager.revision() != revision).then_some(second));
+        }
+        assert_eq!(examined, [0, 10, 35, 60]);
+        assert_eq!(changed, examined);
+    }
+
+    #[test]
+    fn shorter_hold_applies_to_a_waiting_alert() {
+        let mut manager = AlertManager::new(TIMING);
+        manager.update_conditions(vec![node_down(0, false)], Duration::ZERO);
+        assert_eq!(manager.tick(Duration::ZERO), []);
+        manager.set_timing(AlertTiming { hold: Duration::ZERO, ..TIMING });
+        assert_eq!(manager.tick(TIMING.group_wait).len(), 1);
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(64))]
+
+        // A manager that skips unchanged conditions and quiet ticks behaves like one that examines them all.
+        // Each phase has masks of active and inhibited nodes, a length, and perhaps a clock jump.
+        #[test]
+        fn skipping_work_changes_no_notification(
+            phases in prop::collection::vec((any::<[u8; 3]>(), 1..40u64, prop::option::weighted(0.2, -200..200i64)), 1..20),
+        ) {
+            let (mut lazy, mut eager) = (AlertManager::new(TIMING), AlertManager::new(TIMING));
+            let mut now_secs = 1_000_000u64;
+            for ([active, a, b], length, jump) in phases {
+                let numbers = (0..8).filter(|bit| active >> bit & 1 == 1);
+                let conditions: Vec<_> = numbers.map(|bit| node_down(bit, (a & b) >> bit & 1 == 1)).collect();
+                for step in 0..length {
+                    let now = Duration::from_secs(now_secs);
+                    let (revision, stored, stages) = (lazy.revision(), lazy.alerts_to_store(), lazy.stages());
+                    lazy.update_batches(conditions.chunks(3).map(ConditionBatch::from).collect(), now);
+                    eager.update_conditions(conditions.clone(), now);
+                    prop_assert_eq!(lazy.tick(now), eager.tick(now));
+                    if lazy.revision() == revision {
+                        prop_assert_eq!((stored, stages), (eager.alerts_to_store(), eager.stages()));
+                    }
+                    now_secs = now_secs.saturating_add_signed(jump.filter(|_| step == length / 2).unwrap_or(1));
+                }
+            }
+        }
+    }
 }

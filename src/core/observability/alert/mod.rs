@@ -9,6 +9,7 @@
 //! ```
 
 pub mod active;
+pub mod batch;
 pub mod clock;
 pub mod condition;
 pub mod display_state;

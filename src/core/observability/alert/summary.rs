@@ -6,14 +6,13 @@ use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt;
 use std::sync::Arc;
-use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use super::condition::{AlertCondition, AlertKey, AlertKind, AlertLabel, AlertSeverity};
 use super::display_state::{ClusterNodeStates, DisplayState, collect_node_states};
 use super::dynamic_names::format_names_subject;
-use super::manager::AlertStage;
+use super::manager::{AlertStage, AlertStages};
 use super::message::format_rfc3339;
 use super::notification::Alert;
 use super::viewer_impact::{ViewerImpact, ViewerImpactAnalyzer};
@@ -112,17 +111,17 @@ impl ProblemSummary {
     /// Builds the server's status summary, merging alert conditions that concern the same problem.
     /// `conditions` must be all active ones. `stages` holds the stage (such as pending or firing) and start
     /// time of those that the alert manager tracks.
-    pub fn new(
+    pub fn new<'c>(
         snapshot: &Snapshot,
-        conditions: &[AlertCondition],
-        stages: &BTreeMap<AlertKey, (AlertStage, Duration)>,
+        conditions: impl IntoIterator<Item = &'c AlertCondition>,
+        stages: &AlertStages,
     ) -> ProblemSummary {
         let (mut problems, mut index_by_key): (Vec<ActiveProblem>, HashMap<AlertKey, usize>) =
             Default::default();
         let analyzer = ViewerImpactAnalyzer::new(snapshot);
-        for condition in conditions.iter().filter(|condition| !condition.is_inhibited) {
-            let (stage, since) =
-                stages.get(&condition.identity).copied().unwrap_or((AlertStage::Pending, condition.since));
+        for condition in conditions.into_iter().filter(|condition| !condition.is_inhibited) {
+            let tracked = stages.get(&condition.identity).map(|(alert, stage)| (*stage, alert.since));
+            let (stage, since) = tracked.unwrap_or((AlertStage::Pending, condition.since));
             // After a restart, a restored alert is `Ending` until the alert manager receives its condition,
             // even though the condition is active.
             let stage = if stage == AlertStage::Ending { AlertStage::Firing } else { stage };
