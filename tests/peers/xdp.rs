@@ -4,6 +4,8 @@
 mod capabilities;
 mod filter;
 mod lifecycle;
+mod queues;
+mod routing;
 mod veth;
 
 use std::cell::Cell;

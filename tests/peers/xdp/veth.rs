@@ -31,9 +31,22 @@ pub(super) const SERVER_V6: &str = "[fd97::1]:53";
 /// A MAC address that no interface has.
 pub(super) const UNKNOWN_MAC: [u8; 6] = [2, 0, 0, 0, 0, 0x77];
 
-/// Reruns the current test in its own namespaces, and calls `body` with a veth pair that has `queues`
-/// queues. Skips the test if the kernel does not allow XDP.
+/// The numbers of queues at the two ends of the veth pair.
+#[derive(Clone, Copy)]
+pub(super) struct VethQueues {
+    pub(super) server_rx: u8,
+    pub(super) server_tx: u8,
+    pub(super) client: u8,
+}
+
+/// Runs `body` as [`run_with_queues`] does, with `queues` queues in each direction.
 pub(super) fn run_with_veth(queues: u8, body: impl FnOnce(&VethPair)) {
+    run_with_queues(VethQueues { server_rx: queues, server_tx: queues, client: queues }, body);
+}
+
+/// Reruns the current test in its own namespaces, and calls `body` with a veth pair that has these `queues`.
+/// Skips the test if the kernel does not allow XDP.
+pub(super) fn run_with_queues(queues: VethQueues, body: impl FnOnce(&VethPair)) {
     run_in_namespaces(|mode| {
         // Try to create an XSKMAP with one entry.
         let allowed = Socket::new(Domain::from(libc::AF_XDP), Type::RAW, None)
@@ -120,17 +133,19 @@ fn set_socket_option(socket: &impl AsRawFd, level: i32, name: i32, value: &[u8])
 /// A veth pair between the server's namespace and the clients' namespace.
 pub(super) struct VethPair {
     client_netns: NetNamespace,
-    queues: u8,
+    queues: VethQueues,
 }
 
 impl VethPair {
     /// Creates both interfaces and assigns their addresses.
     pub(super) fn create_interfaces(&self) {
-        let (queues, netns) =
-            (format!("numtxqueues {0} numrxqueues {0}", self.queues), &self.client_netns.nsenter_prefix()[3]);
+        let (VethQueues { server_rx, server_tx, client }, netns) =
+            (self.queues, &self.client_netns.nsenter_prefix()[3]);
         run_ip(&format!(
-            "link add near index 77 address 02:00:00:00:00:01 {queues} type veth peer name far address 02:00:00:00:00:02 {queues} netns {netns}"
+            "link add near index 77 address 02:00:00:00:00:01 numrxqueues {server_rx} numtxqueues {server_tx} type veth \
+             peer name far address 02:00:00:00:00:02 numrxqueues {client} numtxqueues {client} netns {netns}"
         ));
+
         for args in
             ["address add 10.97.0.2/24 dev far", "address add fd97::2/64 dev far nodad", "link set far up"]
         {
@@ -141,6 +156,20 @@ impl VethPair {
         {
             run_ip(args);
         }
+    }
+
+    /// Connects the namespaces with another veth pair, whose ends are both called `name`. The clients accept
+    /// packets on it from any source address.
+    pub(super) fn add_second_link(&self, name: &str, server_prefix: &str, client_prefix: &str) {
+        let netns = &self.client_netns.nsenter_prefix()[3];
+        run_ip(&format!("link add {name} type veth peer name {name} netns {netns}"));
+        run_ip(&format!("address add {server_prefix} dev {name}"));
+        run_ip(&format!("link set {name} up"));
+        self.run_client_ip(&format!("address add {client_prefix} dev {name}"));
+        self.run_client_ip(&format!("link set {name} up"));
+        let disable_rp_filter = "for file in /proc/sys/net/ipv4/conf/*/rp_filter; do echo 0 > $file; done";
+        run_checked(&["sh", "-c", disable_rp_filter]);
+        self.client_netns.run_command(&["sh", "-c", disable_rp_filter]);
     }
 
     /// Adds `prefix` to the server's `lo`, and gives the clients a route to it.
@@ -162,7 +191,7 @@ impl VethPair {
     }
 
     /// Runs `ip` with the space-separated `args` in the clients' namespace.
-    fn run_client_ip(&self, args: &str) {
+    pub(super) fn run_client_ip(&self, args: &str) {
         self.client_netns.run_command(&["ip"].into_iter().chain(args.split(' ')).collect::<Vec<_>>());
     }
 
@@ -219,7 +248,8 @@ impl PacketSocket {
         self.0.send(frame).unwrap();
     }
 
-    /// Receives the next frame addressed to [`UNKNOWN_MAC`], as it was on the wire. The kernel moves the
+    /// Receives the next frame addressed to [`UNKNOWN_MAC`] or a higher address that differs only in the last
+    /// byte, as it was on the wire. The kernel moves the
     /// outer VLAN tag to a control message, so this reinserts it.
     pub(super) fn receive(&self) -> Vec<u8> {
         loop {
@@ -241,7 +271,7 @@ impl PacketSocket {
                     [auxdata.tp_vlan_tpid, auxdata.tp_vlan_tci].map(u16::to_be_bytes).concat(),
                 );
             }
-            if frame.starts_with(&UNKNOWN_MAC) {
+            if frame[..5] == UNKNOWN_MAC[..5] && frame[5] >= UNKNOWN_MAC[5] {
                 return frame;
             }
         }
