@@ -180,8 +180,10 @@ impl AlertManager {
                     .insert(condition.identity.clone(), TrackedAlert { condition, phase, last_update });
                 continue;
             };
+            // An alert can be listed twice, such as once for each address family. Only its last entry counts.
+            let was_inhibited = alert.condition.is_inhibited && alert.last_update != last_update;
             match &mut alert.phase {
-                AlertPhase::Pending { hold_start } if alert.condition.is_inhibited => {
+                AlertPhase::Pending { hold_start } if was_inhibited => {
                     *hold_start = self.last_tick.max(*hold_start);
                 }
                 AlertPhase::Pending { .. } => {}
@@ -590,6 +592,16 @@ mod tests {
         assert_eq!(manager.tick(Duration::ZERO), []);
         manager.set_timing(AlertTiming { hold: Duration::ZERO, ..TIMING });
         assert_eq!(manager.tick(TIMING.group_wait).len(), 1);
+    }
+
+    #[test]
+    fn inhibited_duplicate_does_not_restart_the_hold() {
+        let mut manager = AlertManager::new(TIMING);
+        let fired_at = (0..30).map(Duration::from_secs).find(|now| {
+            manager.update_conditions(vec![node_down(0, true), node_down(0, false)], *now);
+            !manager.tick(*now).is_empty()
+        });
+        assert_eq!(fired_at, Some(TIMING.hold + TIMING.group_wait));
     }
 
     proptest! {
