@@ -20,8 +20,7 @@ const BUCKET_PAIRS: usize = 1 << 14;
 const COUNT_MASK: u64 = (1 << 24) - 1;
 /// The bits of a bucket that hold the second. They wrap after about an hour.
 const SECOND_MASK: u64 = 0xfff << 24;
-/// All threads together have at most `rate` divided by this number of responses to a network that they have
-/// not added to the shared table yet.
+/// At most `rate / UNREPORTED_DIVISOR` responses to a network are not in the shared table yet.
 const UNREPORTED_DIVISOR: usize = 8;
 
 /// Kinds of responses that are counted separately, so that a network whose address is spoofed for one kind
@@ -66,6 +65,8 @@ pub(crate) enum RrlAction {
 /// The response counts that several worker threads share, so that they enforce one limit together.
 #[derive(Debug)]
 pub struct SharedRateCounts {
+    /// One table for even seconds, then one for odd seconds. The threads' clocks do not advance at the same
+    /// moment, and in a single table they would evict each other's counts as stale.
     buckets: Box<[[AtomicU64; 2]]>,
     /// A random seed, so that an attacker cannot predict which networks share buckets.
     seed: u64,
@@ -76,7 +77,7 @@ pub struct SharedRateCounts {
 impl SharedRateCounts {
     /// Creates empty rate limit counts for `threads` worker threads. `seed` must be random.
     pub fn new(threads: usize, seed: u64) -> Arc<SharedRateCounts> {
-        let buckets = (0..BUCKET_PAIRS).map(|_| Default::default()).collect();
+        let buckets = (0..2 * BUCKET_PAIRS).map(|_| Default::default()).collect();
         Arc::new(SharedRateCounts { buckets, seed, threads })
     }
 
@@ -84,7 +85,8 @@ impl SharedRateCounts {
     /// at `pair_index`. Returns the total of all threads. Takes no lock.
     #[cold]
     fn add_responses(&self, pair_index: usize, tag: u64, responses: u64) -> u64 {
-        let pair = &self.buckets[pair_index];
+        let is_odd_second = tag & (COUNT_MASK + 1) != 0;
+        let pair = &self.buckets[usize::from(is_odd_second) * BUCKET_PAIRS + pair_index];
         loop {
             let current = pair.each_ref().map(|bucket| bucket.load(Ordering::Relaxed));
             let (index, count) = select_bucket(current, tag);
@@ -217,8 +219,8 @@ impl ResponseRateLimiter {
         let (index, count) = select_bucket(*pair, tag);
         // No thread handles enough queries in a second for the count to overflow into the other bits.
         let (mut count, rate) = (count + 1, u64::from(config.responses_per_s));
-        // Threads report in steps, so a quiet network never touches shared memory. Neither does a flood once
-        // it is over the limit. Totals are multiples of the step, so adopting one keeps the thread in step.
+        // Threads report in steps, which are larger with fewer threads, and not at all once a network is over
+        // the limit. Totals are multiples of the step, so adopting one keeps the thread in step.
         let step = 1 << (rate >> *report_shift | 1).ilog2();
         if count & (step - 1) == 0 && count <= rate {
             count = count.max(shared.add_responses(pair_index, tag, step));
@@ -350,6 +352,19 @@ mod tests {
             let actions = count_actions(&mut limiter, &config, "192.0.2.1", RrlCategory::Data, attempts, 1);
             assert_eq!(actions, [rate as usize, 0, 100], "{threads} threads");
         }
+    }
+
+    #[test]
+    fn threads_in_different_seconds_keep_each_others_counts() {
+        let (shared, config) = (SharedRateCounts::new(16, 7), rrl_config(100, 0));
+        let mut limiters = [(); 16].map(|()| ResponseRateLimiter::new(&shared));
+        let mut sent = [0, 0];
+        for query in 0..4000 {
+            let (limiter, second) = (&mut limiters[query % 16], query % 2);
+            sent[second] +=
+                count_actions(limiter, &config, "192.0.2.1", RrlCategory::Data, 1, second as u64)[0];
+        }
+        assert_eq!(sent, [100, 100]);
     }
 
     #[test]
