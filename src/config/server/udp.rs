@@ -49,11 +49,11 @@ impl UdpEngine {
 pub struct XdpConfig {
     /// The name of the interface on which queries arrive.
     pub interface: SpannedValue<Arc<str>>,
-    /// The other settings.
+    /// How XDP receives and sends.
     pub options: XdpOptions,
 }
 
-/// The switches of the XDP engine.
+/// The options of the XDP engine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct XdpOptions {
     /// Whether the NIC may access the server's memory directly, if its driver supports it.

@@ -41,6 +41,8 @@ pub struct XdpAttachment {
     destinations: DestinationMap,
     /// `None` if responses go back to the sender of each frame without a route check.
     routes: Option<RouteMonitor>,
+    /// Why the routes could not be read at the last attempt.
+    route_error: Option<XdpError>,
     link_state: Arc<LinkState>,
     /// The bpf_link. `None` only while `self` is being dropped.
     bpf_link: Option<OwnedFd>,
@@ -126,6 +128,7 @@ impl XdpAttachment {
             is_zero_copy,
             destinations: addresses,
             routes,
+            route_error: None,
             link_state,
             bpf_link: Some(bpf_link),
         };
@@ -141,7 +144,13 @@ impl XdpAttachment {
                  (some drivers need a smaller MTU, or fewer queues in `ethtool -L {name}`)"
             )
         });
-        generic_mode.chain(self.interface.describe_unserved_queues(self.rx_queue_count)).collect()
+        let unknown_routes = self.route_error.iter().map(|error| {
+            format!("regular sockets send all responses to XDP queries for now: {}", error.describe(name))
+        });
+        generic_mode
+            .chain(unknown_routes)
+            .chain(self.interface.describe_unserved_queues(self.rx_queue_count))
+            .collect()
     }
 
     /// Passes changes to the kernel's routes and neighbors on to the queue threads. Cheap if there are none.
@@ -150,9 +159,12 @@ impl XdpAttachment {
         let Some(routes) = &mut self.routes else { return Ok(()) };
         match routes.refresh(&self.destinations.entries).map_err(XdpError::from_route_error) {
             // Sockets send the responses until the routes can be read again.
-            Err(XdpError::Syscall(..)) => Ok(()),
-            result => result,
+            Err(error @ XdpError::Syscall(..)) => self.route_error = Some(error),
+            Err(error) => return Err(error),
+            Ok(()) if routes.is_current() => self.route_error = None,
+            Ok(()) => {}
         }
+        Ok(())
     }
 
     /// Updates the attached XDP program for changes to the interface's MTU and the machine's IP addresses.

@@ -48,6 +48,7 @@ impl XdpError {
             _ => XdpError::Syscall("failed to read the routing table through netlink", error),
         }
     }
+
     /// Formats the error as a message about `interface`, with a hint if a fix is known.
     pub fn describe(&self, interface: &str) -> String {
         match self {
@@ -84,7 +85,8 @@ impl XdpError {
             ),
             XdpError::ThreadPanicked => "an XDP thread exited because of an internal error".into(),
             XdpError::MtuTooLarge => format!(
-                "the MTU of `{interface}` was raised above {ZERO_COPY_MAX_MTU} bytes, the limit of zero-copy mode"
+                "the MTU of `{interface}` was raised above {ZERO_COPY_MAX_MTU} bytes, the limit of zero-copy mode \
+                 (after a restart, XDP uses copy mode)"
             ),
         }
     }

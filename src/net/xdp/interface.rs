@@ -20,7 +20,7 @@ pub struct XdpInterface {
     /// The interface name.
     pub name: String,
     /// The number of receive queues that XDP can serve. An AF_XDP socket sends through the transmit queue with
-    /// the number of its receive queue, and the kernel reports no error if there is none.
+    /// the same index, and the kernel reports no error if there is none.
     pub queue_count: u32,
     /// The number of all receive queues.
     pub(super) rx_queue_count: u32,

@@ -44,6 +44,8 @@ pub struct XdpQueueCounters {
     pub dropped: Counter,
     /// Responses that the thread sent through a regular socket, indexed by [`SocketSendReason`].
     pub socket_responses: [Counter; SocketSendReason::ALL.len()],
+    /// Responses that went back to the sender of the query's frame, because the kernel could not send them.
+    pub unrouted_responses: Counter,
 }
 
 /// Why the response to a query that XDP received was sent through a regular socket.

@@ -248,35 +248,43 @@ impl XdpQueue {
             let (bytes, large_buf) = (self.socket.frame_buffer_mut(&frame), self.large_buffers.get(index));
             let sender = datagram.read_sender(bytes);
             let payload = &mut bytes[datagram.payload_offset..];
-            let delivery = return_paths.as_ref().map_or(ResponseDelivery::back_to(sender), |paths| {
-                paths.select_delivery(datagram.local, datagram.peer.ip(), sender)
-            });
+            let to_sender = ResponseDelivery::Direct { mac: sender.mac, mtu: link_mtu };
+            let delivery = return_paths
+                .as_ref()
+                .map_or(to_sender, |paths| paths.select_delivery(datagram.local, datagram.peer.ip(), sender));
             let fits = |mtu: usize| datagram.ip_packet_len(len) <= mtu.min(link_mtu) && len <= payload.len();
+            let return_to_sender = || {
+                fits(link_mtu).then_some(sender.mac).inspect(|_| self.counters.unrouted_responses.increment())
+            };
+            let send_by_socket = |reason: SocketSendReason| {
+                self.counters.socket_responses[reason as usize].increment();
+                let response = &large_buf.map_or(&*payload, |large_buf| large_buf)[..len];
+                let peer = scoped_peer_address(&datagram, &self.link_state);
+                let error =
+                    send_datagram(socket, peer, &build_pktinfo_message(datagram.local.ip()), response)
+                        .err()?;
+                // A stateful firewall has not seen the query, and may reject the response.
+                let next_hop =
+                    if error.raw_os_error() == Some(libc::EPERM) { return_to_sender() } else { None };
+                counters.counts[QueryEvent::SendFailed].add(next_hop.is_none().into());
+                next_hop
+            };
             let next_hop = match delivery {
-                ResponseDelivery::Direct { mac, mtu } if fits(mtu) => Ok(mac),
+                ResponseDelivery::Direct { mac, mtu } if fits(mtu) => Some(mac),
                 // The kernel fragments it.
-                ResponseDelivery::Direct { .. } => Err(SocketSendReason::Size),
-                ResponseDelivery::Socket(reason) => Err(reason),
+                ResponseDelivery::Direct { .. } => send_by_socket(SocketSendReason::Size),
+                ResponseDelivery::Socket(reason) => send_by_socket(reason),
+                ResponseDelivery::Unrouted => {
+                    return_to_sender().or_else(|| send_by_socket(SocketSendReason::Size))
+                }
                 ResponseDelivery::Discard => {
                     counters.counts[QueryEvent::Dropped].increment();
-                    self.socket.discard(frame);
-                    continue;
+                    None
                 }
             };
-            let next_hop = match next_hop {
-                Ok(mac) => mac,
-                Err(reason) => {
-                    self.counters.socket_responses[reason as usize].increment();
-                    let response = &large_buf.map_or(&*payload, |large_buf| large_buf)[..len];
-                    let peer = scoped_peer_address(&datagram, &self.link_state);
-                    if send_datagram(socket, peer, &build_pktinfo_message(datagram.local.ip()), response)
-                        .is_err()
-                    {
-                        counters.counts[QueryEvent::SendFailed].increment();
-                    }
-                    self.socket.discard(frame);
-                    continue;
-                }
+            let Some(next_hop) = next_hop else {
+                self.socket.discard(frame);
+                continue;
             };
 
             if let Some(large_buf) = large_buf {

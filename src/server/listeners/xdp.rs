@@ -31,9 +31,9 @@ use steerdns_net::xdp::queue::{XdpListener, XdpQueue};
 /// Interval between checks of the interface and its addresses, in multiples of [`STOP_POLL_INTERVAL`] (half a
 /// second in total).
 const RECHECK_ROUNDS: usize = 2;
-/// How long `status` mentions responses that were routed through another interface, in multiples of
-/// [`STOP_POLL_INTERVAL`] (ten minutes in total).
-const REROUTE_NOTICE_ROUNDS: usize = 2400;
+/// How long `status` mentions responses that took an unusual path, in multiples of [`STOP_POLL_INTERVAL`] (ten
+/// minutes in total).
+const NOTICE_ROUNDS: usize = 2400;
 
 /// An attached XDP filter and its queues, before their threads are started.
 pub(crate) struct XdpEngine {
@@ -111,6 +111,24 @@ fn report_restrictions(restrictions: Vec<String>, stats: &UdpStats) {
     }
 }
 
+/// Tracks whether a counter has risen recently.
+#[derive(Default)]
+struct RecentIncrease {
+    count: u64,
+    rounds_left: usize,
+}
+
+impl RecentIncrease {
+    /// Records the counter's value in this round of monitoring, and returns whether it has risen within the
+    /// last [`NOTICE_ROUNDS`].
+    fn observe_count(&mut self, count: u64) -> bool {
+        self.rounds_left =
+            if count > self.count { NOTICE_ROUNDS } else { self.rounds_left.saturating_sub(1) };
+        self.count = count;
+        self.rounds_left > 0
+    }
+}
+
 /// Keeps the attached XDP program in sync with its network interface and the routing table until the server
 /// stops or XDP fails. Then detaches it and joins `queues`, the threads that serve the receive queues.
 fn monitor_interface(
@@ -120,7 +138,8 @@ fn monitor_interface(
     stats: &UdpStats,
 ) {
     let interface = filter.interface.name.clone();
-    let (mut rounds, mut rerouted, mut notice_end, mut failure) = (0, 0, 0, None);
+    let (mut rerouted, mut unrouted) = (RecentIncrease::default(), RecentIncrease::default());
+    let (mut rounds, mut failure) = (0, None);
     while failure.is_none() && !queues.iter().any(JoinHandle::is_finished) {
         thread::park_timeout(STOP_POLL_INTERVAL);
         if stop.load(Ordering::Relaxed) {
@@ -129,17 +148,23 @@ fn monitor_interface(
         rounds += 1;
         let refreshed = if rounds % RECHECK_ROUNDS == 0 { filter.refresh() } else { Ok(()) };
         failure = refreshed.and_then(|()| filter.refresh_routes()).err();
-        let total = stats.sum_queues(|queue| &queue.socket_responses[SocketSendReason::Route as usize]);
-        if std::mem::replace(&mut rerouted, total) != total {
-            notice_end = rounds + REROUTE_NOTICE_ROUNDS;
-        }
         let mut restrictions = filter.list_restrictions();
-        restrictions.extend((rounds < notice_end).then(|| {
-            format!(
+        if rerouted.observe_count(
+            stats.sum_queues(|queue| &queue.socket_responses[SocketSendReason::Route as usize]),
+        ) {
+            restrictions.push(format!(
                 "regular sockets send some responses to XDP queries, because the route to the client does not \
                  leave directly through `{interface}` on the VLAN of the query"
-            )
-        }));
+            ));
+        }
+        if unrouted.observe_count(stats.sum_queues(|queue| &queue.unrouted_responses)) {
+            restrictions.push(
+                "XDP returns some responses to the MAC address that sent the query, because there is no route to \
+                 the client or the firewall rejects them; a load balancer at that address may drop them"
+                    .into(),
+            );
+        }
+
         report_restrictions(restrictions, stats);
     }
     drop(filter);

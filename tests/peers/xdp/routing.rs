@@ -9,6 +9,8 @@ use super::veth::{
 };
 use super::zone_query;
 use crate::support::frames::TestFrame;
+use crate::support::netns::run_checked;
+use crate::support::programs::are_installed;
 use crate::support::server_process::{ServerProcess, udp_exchange, wait_until};
 
 /// The last bytes of the MAC addresses of a load balancer and two routers. The routers' IP addresses end in
@@ -118,7 +120,33 @@ fn responses_follow_changes_to_routes_rules_and_neighbors() {
             SERVER_V4,
             0x99,
         );
+        let object = ["nexthop add id 1 via 10.97.0.81 dev near", "route replace 198.51.100.0/29 nhid 1"];
+        std::fs::write("/proc/sys/net/ipv4/nexthop_compat_mode", "0").unwrap();
+        expect_after(&object, CLIENT_V4, SERVER_V4, BACKUP_ROUTER);
+        let multipath = ["route add 2001:db8:9::/48 nexthop via fd97::80 nexthop via fd97::81"];
+        expect_after(&multipath, "[2001:db8:9::1]:4000", SERVER_V6, BACKUP_ROUTER);
+        assert_eq!(next_hop(&link, "[2001:db8:9::2]:4000", SERVER_V6), 0x99);
         assert_eq!(server.metric_sum("steerdns_xdp_socket_responses_total"), 0.0);
+    });
+}
+
+#[test]
+fn responses_that_the_kernel_cannot_send_return_to_the_sender_with_a_warning() {
+    if !are_installed(&["/usr/sbin/nft"]) {
+        return;
+    }
+    run_with_veth(1, |veth| {
+        let firewall = "table ip t { chain c { type filter hook output priority 0; udp sport 53 drop; }; }";
+        run_checked(&["/usr/sbin/nft", firewall]);
+        let (fixture, link) = (xdp_fixture(&[SERVER_V4], ""), veth.open_packet_socket());
+        let server = fixture.start_warm_server();
+        assert_eq!(next_hop(&link, CLIENT_V4, SERVER_V4), BALANCER, "no route");
+        assert_eq!(
+            next_hop(&link, "10.97.0.7:4000", SERVER_V4),
+            BALANCER,
+            "no neighbor, and the firewall blocks sockets"
+        );
+        server.wait_for_log(0, "XDP returns some responses to the MAC address that sent the query");
     });
 }
 

@@ -1,8 +1,9 @@
 //! Parses all queries of a batch before answering the first, and prefetches the data for their responses.
 //!
 //! With many names or client networks, that data is rarely in the CPU cache. Fetching it takes several
-//! dependent reads: the hash slot of the name, the node, the name and the template; then, for a steered
-//! name, the levels of the prefix map, the client's ranked list, and the first cluster's addresses. This module runs each step for the whole batch, so that the cache misses of one step overlap.
+//! dependent reads: the hash slot of the name, the node, the name and the template. A steered name also needs
+//! the levels of the prefix map, the client's ranked list, and the first cluster's addresses. This module runs
+//! each step for the whole batch, so that the cache misses of one step overlap.
 //!
 //! ```text
 //! parse_query      packet -> ParsedQuery
@@ -100,20 +101,20 @@ impl BatchPrefetcher {
         let len = 1 + subnets[1..].iter_mut().zip(steered).map(|(slot, subnet)| *slot = subnet).count();
         let subnets = &mut subnets[..len];
         for subnet in &mut *subnets {
-            subnet.found = subnet.prefixes.prefetch_root(subnet.key);
+            subnet.root_entry = subnet.prefixes.prefetch_root(subnet.key);
         }
         for subnet in &*subnets {
-            black_box(subnet.prefixes.prefetch_node(subnet.found));
+            black_box(subnet.prefixes.prefetch_node(subnet.root_entry));
         }
         for subnet in &mut *subnets {
-            subnet.found = subnet.prefixes.get(subnet.key).0;
+            subnet.list_index = subnet.prefixes.get(subnet.key).0;
         }
         for subnet in &mut *subnets {
-            let list = &subnet.lists[subnet.found as usize];
+            let list = &subnet.lists[subnet.list_index as usize];
             black_box(list.is_unlocated);
-            subnet.found = list.clusters.first().map_or(u32::MAX, |cluster| cluster.0.into());
+            subnet.cluster = list.clusters.first().map_or(u32::MAX, |cluster| cluster.0.into());
         }
-        for &SubnetLookup { route, found: cluster, .. } in &*subnets {
+        for &SubnetLookup { route, cluster, .. } in &*subnets {
             let Some(pools) = snapshot.pools.get(cluster as usize) else { continue };
             let Some(pool) = pools.pools.get(usize::from(route.kind)) else { continue };
             let counter_id = plan.counter_ids.get((route.counter_offset + cluster) as usize).copied();
@@ -144,8 +145,10 @@ struct SubnetLookup<'p> {
     lists: &'p [RankedList],
     /// The leading 64 bits of the subnet's address.
     key: u64,
-    /// The result of the latest step: first the root entry, then the index of the list, then the cluster.
-    found: u32,
+    // The results of the steps, each 0 until its step has run.
+    root_entry: u32,
+    list_index: u32,
+    cluster: u32,
 }
 
 impl<'p> SubnetLookup<'p> {
@@ -160,6 +163,14 @@ impl<'p> SubnetLookup<'p> {
             IpAddr::V4(v4) => (&map.v4, u64::from(v4.to_bits()) << 32),
             IpAddr::V6(v6) => (&map.v6, (v6.to_bits() >> 64) as u64),
         };
-        Some(SubnetLookup { route, prefixes, lists: &map.lists, key, found: 0 })
+        Some(SubnetLookup {
+            route,
+            prefixes,
+            lists: &map.lists,
+            key,
+            root_entry: 0,
+            list_index: 0,
+            cluster: 0,
+        })
     }
 }

@@ -59,6 +59,8 @@ pub(crate) struct XdpSocket {
     socket: Socket,
     umem: MmapRegion,
     frame_count: u32,
+    /// The number of frames that the driver dropped instead of sending them; wraps.
+    send_drop_count: u32,
 }
 
 impl XdpSocket {
@@ -100,6 +102,7 @@ impl XdpSocket {
                 socket,
                 umem,
                 frame_count: (UMEM_SIZE / chunk_size) as u32,
+                send_drop_count: 0,
             }
         };
         (0..UMEM_SIZE as u64).step_by(chunk_size).for_each(|chunk| bound.fill.push(chunk));
@@ -117,12 +120,13 @@ impl XdpSocket {
         Ok(bound)
     }
 
-    /// Returns how many frames the kernel has finished sending, and whether others are overdue.
+    /// Returns how many frames the driver has sent and dropped, and whether others are overdue.
     pub(crate) fn transmit_progress(&self) -> TransmitProgress {
-        let completed = self.completion.processed_count();
-        // Some drivers report a batch of frames as sent only when the next batch is full.
-        let is_hoarding = self.tx.processed_count().wrapping_sub(completed) > self.frame_count / 2;
-        TransmitProgress { completed, is_backlogged: self.has_pending_tx() || is_hoarding }
+        let (completed, dropped) = (self.completion.processed_count(), self.send_drop_count);
+        // Some drivers report frames as sent only when many more follow, so only a shortage of frames counts.
+        let is_short_of_frames = self.tx.processed_count().wrapping_sub(completed) > self.frame_count / 8 * 7;
+        let is_backlogged = self.has_pending_tx() || is_short_of_frames;
+        TransmitProgress { delivered: completed.wrapping_sub(dropped), dropped, is_backlogged }
     }
 
     /// Returns how many frames the kernel has dropped for lack of buffer space since the socket was created.
@@ -191,6 +195,7 @@ impl XdpSocket {
                 break;
             }
         }
+        self.send_drop_count = self.send_drop_count.wrapping_add(dropped as u32);
         let fill = &mut self.fill;
         self.completion.consume(RING_SIZE, |offset| fill.push(offset));
         self.fill.publish();

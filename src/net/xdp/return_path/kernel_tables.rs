@@ -121,7 +121,8 @@ fn parse_neighbor(message: &[u8]) -> Option<NeighborEntry> {
     Some(NeighborEntry {
         key: (parse_u32(&header[4..8]).ok()?, address_key(address)),
         mac: parse_mac(find_attribute(attributes, libc::NDA_LLADDR)?).ok()?,
-        needs_verification: (parse_u16(&header[8..10]).ok()? == libc::NUD_STALE).into(),
+        is_stale: parse_u16(&header[8..10]).ok()? == libc::NUD_STALE,
+        needs_verification: false.into(),
     })
 }
 
@@ -231,20 +232,28 @@ fn look_up_route(
     let address = |kind, key| DefaultNla::new(kind, Ipv6Addr::from_bits(key).octets()[16 - len..].to_vec());
     let mut header = [0; HEADER_LEN];
     header[..3].copy_from_slice(&[family as u8, 8 * len as u8, 8 * len as u8]);
-    // Request the whole route, with all of its next hops.
-    header[8..].copy_from_slice(&RTM_F_FIB_MATCH.to_ne_bytes());
     let attributes = [
         address(libc::RTA_DST, client_key),
         address(libc::RTA_SRC, address_key(source.ip())),
         DefaultNla::new(RTA_IP_PROTO, vec![libc::IPPROTO_UDP as u8]),
         DefaultNla::new(RTA_SPORT, source.port().to_be_bytes().to_vec()),
     ];
-    match client.get(libc::RTM_GETROUTE, &header, &attributes) {
+    let mut get_route = |flags: u32| {
+        header[8..].copy_from_slice(&flags.to_ne_bytes());
+        client.get(libc::RTM_GETROUTE, &header, &attributes)
+    };
+    // Request the whole route, with all of its next hops. With `net.ipv4.nexthop_compat_mode = 0`, it may only
+    // refer to a next hop object; a plain request then returns one of its next hops.
+    let response = get_route(RTM_F_FIB_MATCH).and_then(|message| {
+        let has = |kind| find_attribute(message.get(HEADER_LEN..).unwrap_or_default(), kind).is_some();
+        if has(libc::RTA_OIF) || has(libc::RTA_MULTIPATH) { Ok(message) } else { get_route(0) }
+    });
+    match response {
         Ok(message) => Ok(parse_route(&message, links)),
         Err(error) => match error.raw_os_error() {
             Some(libc::ENETUNREACH) => Ok(KernelRoute::Missing),
             // The errors of `unreachable`, `prohibit` and `blackhole` routes.
-            Some(libc::EHOSTUNREACH | libc::EACCES | libc::EINVAL) => Ok(KernelRoute::NextHops([].into())),
+            Some(libc::EHOSTUNREACH | libc::EACCES | libc::EINVAL) => Ok(KernelRoute::Rejected),
             _ => Err(error),
         },
     }
@@ -256,7 +265,7 @@ fn parse_route(message: &[u8], links: &[EgressLink]) -> KernelRoute {
         return KernelRoute::NextHops([].into());
     };
     if [libc::RTN_LOCAL, libc::RTN_BROADCAST, libc::RTN_ANYCAST].contains(&header[7]) {
-        return KernelRoute::Local;
+        return KernelRoute::Rejected;
     }
     let link_index = find_attribute(attributes, libc::RTA_OIF).and_then(|index| parse_u32(index).ok());
     let mut next_hops = Vec::from_iter(link_index.and_then(|index| parse_next_hop(index, attributes, links)));

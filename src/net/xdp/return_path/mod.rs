@@ -33,27 +33,23 @@ pub(super) enum ResponseDelivery {
     Direct { mac: MacAddress, mtu: usize },
     /// Through a regular socket, so that the kernel routes it.
     Socket(SocketSendReason),
-    /// Not at all, because the query claims to come from this machine or from a broadcast address.
+    /// Through the XDP queue to the host that sent the query's frame, because there is no route to the client.
+    Unrouted,
+    /// Not at all, because the kernel would not send it either.
     Discard,
-}
-
-impl ResponseDelivery {
-    /// Delivers a response to the host on the link that sent the query's frame, whatever the routes say.
-    pub(super) fn back_to(sender: LinkSender) -> ResponseDelivery {
-        ResponseDelivery::Direct { mac: sender.mac, mtu: usize::MAX }
-    }
 }
 
 /// Where the kernel sends packets for a range of client addresses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum KernelRoute {
     /// To one of these next hops. Only those that the XDP interface can reach are listed, so there are none
-    /// if the route uses another interface or a tunnel, or rejects packets.
+    /// if the route uses another interface or a tunnel.
     NextHops(Box<[NextHop]>),
     /// Nowhere, because no route matches.
     Missing,
-    /// The addresses are this machine's own, or broadcast addresses.
-    Local,
+    /// Nowhere, because a route such as `blackhole` forbids it, or the addresses cannot be those of clients:
+    /// they are this machine's own, or broadcast addresses.
+    Rejected,
 }
 
 /// A next hop that the XDP interface can reach.
@@ -82,8 +78,9 @@ struct NeighborEntry {
     /// The index of the interface, and the [`address_key`] of the neighbor.
     key: (u32, u128),
     mac: MacAddress,
-    /// Whether the entry is stale. The kernel verifies an entry only when it sends a packet itself, so one
-    /// response must then go through a socket.
+    is_stale: bool,
+    /// Whether the next response must go through a socket, because the kernel verifies a stale entry only when
+    /// it sends a packet itself.
     needs_verification: AtomicBool,
 }
 
@@ -109,9 +106,8 @@ impl ReturnPaths {
         let peer_key = address_key(peer);
         let next_hops = match self.find_route(local, peer_key) {
             Some(KernelRoute::NextHops(next_hops)) => next_hops,
-            // A socket could not respond at all.
-            Some(KernelRoute::Missing) => return ResponseDelivery::back_to(sender),
-            Some(KernelRoute::Local) => return ResponseDelivery::Discard,
+            Some(KernelRoute::Missing) => return ResponseDelivery::Unrouted,
+            Some(KernelRoute::Rejected) => return ResponseDelivery::Discard,
             None => return ResponseDelivery::Socket(SocketSendReason::Unresolved),
         };
         // A response is written over its query, so it has the same VLAN tags.
@@ -134,6 +130,14 @@ impl ReturnPaths {
         }
     }
 
+    /// Makes the next response to each stale neighbor go through a socket. This must be repeated, because with
+    /// a multipath route the kernel may send that response to another neighbor.
+    fn request_verification(&self) {
+        for neighbor in self.neighbors.iter().filter(|neighbor| neighbor.is_stale) {
+            neighbor.needs_verification.store(true, Ordering::Relaxed);
+        }
+    }
+
     /// Returns the route from the listen address `local` to the client whose [`address_key`] is `peer_key`,
     /// or `None` if the routes from that address have not been read yet.
     #[inline]
@@ -153,7 +157,7 @@ impl ReturnPaths {
 }
 
 impl NeighborEntry {
-    /// Returns `true` to exactly one caller if this entry is stale. That caller must send its response
+    /// Returns `true` to exactly one caller after verification was requested. That caller must send its response
     /// through a socket, which makes the kernel verify the neighbor's MAC address.
     #[inline]
     fn claim_verification(&self) -> bool {
@@ -191,7 +195,8 @@ mod tests {
         let neighbor = |router: &u8| NeighborEntry {
             key: (link.index, address_key(address(*router))),
             mac: [*router; 6],
-            needs_verification: (*router == 8).into(),
+            is_stale: *router == 8,
+            needs_verification: false.into(),
         };
         let ranges = [(key("0.0.0.0"), KernelRoute::NextHops(next_hops.collect()))];
         ReturnPaths {
@@ -234,6 +239,7 @@ mod tests {
         let unresolved = ResponseDelivery::Socket(SocketSendReason::Unresolved);
         let [unknown, stale] = [9, 8].map(|router| paths_through(UNTAGGED, &[router]));
         assert_eq!([0, 1].map(|client| deliver(&unknown, client, BALANCER, [0, 0])), [unresolved; 2]);
+        stale.request_verification();
         assert_eq!(deliver(&stale, 0, 8, [0, 0]), direct(8, 1500), "the query confirms the address");
         assert_eq!(
             [0, 1].map(|client| deliver(&stale, client, BALANCER, [0, 0])),

@@ -12,7 +12,7 @@ use arc_swap::ArcSwap;
 pub(in crate::xdp) use super::kernel_tables::MAX_ROUTES;
 use super::kernel_tables::{read_egress_links, read_neighbors, read_routes};
 use super::netlink::{NetlinkClient, RouteNotifications, TableChange};
-use super::{EgressLink, ReturnPaths};
+use super::{EgressLink, KernelRoute, ReturnPaths, RouteRanges, address_key};
 
 /// After reading the kernel's tables, the monitor pauses for this many times as long as that took, so that
 /// constant route changes use at most a tenth of a core.
@@ -26,6 +26,8 @@ pub(in crate::xdp) struct RouteMonitor {
     xdp_index: u32,
     notifications: RouteNotifications,
     links: Vec<EgressLink>,
+    /// The interface index and [`address_key`] of each router that the routes use.
+    gateways: BTreeSet<(u32, u128)>,
     /// What must be read again.
     outdated: TableChange,
     paused_until: Instant,
@@ -40,6 +42,7 @@ impl RouteMonitor {
             xdp_index,
             notifications: RouteNotifications::subscribe()?,
             links: Vec::new(),
+            gateways: BTreeSet::new(),
             outdated: TableChange::Routes,
             paused_until: Instant::now(),
         };
@@ -55,6 +58,7 @@ impl RouteMonitor {
         if !self.paths.load().routes.iter().map(|(source, _)| source).eq(sources) {
             self.outdated = TableChange::Routes;
         }
+        self.paths.load().request_verification();
         let started = Instant::now();
         if self.outdated == TableChange::None || started < self.paused_until {
             return Ok(());
@@ -63,22 +67,50 @@ impl RouteMonitor {
             Ok(paths) => (paths, Ok(())),
             Err(error) => (ReturnPaths::default(), Err(error)),
         };
+        paths.request_verification();
         self.paths.store(Arc::new(paths));
         self.outdated = if result.is_ok() { TableChange::None } else { TableChange::Routes };
         self.paused_until = Instant::now() + started.elapsed() * PAUSE_FACTOR;
         result
     }
 
+    /// Returns whether the copy reflects all changes that the kernel had reported at the last refresh.
+    pub(in crate::xdp) fn is_current(&self) -> bool {
+        self.outdated == TableChange::None
+    }
+
     /// Reads the kernel's neighbors, and also its links and its routes from the listen addresses `sources` if
-    /// they have changed. Returns the new copy.
+    /// they may have changed. Returns the new copy.
     fn read_outdated_tables(&mut self, sources: &BTreeSet<SocketAddr>) -> io::Result<ReturnPaths> {
         let mut client = NetlinkClient::open()?;
-        let routes = if self.outdated == TableChange::Routes {
-            self.links = read_egress_links(&mut client, self.xdp_index)?;
-            read_routes(&mut client, &self.links, sources)?
-        } else {
-            self.paths.load().routes.clone()
-        };
+        if self.outdated == TableChange::Neighbors {
+            let previous = self.paths.load();
+            let neighbors = read_neighbors(&mut client, &self.links)?;
+            let paths = ReturnPaths { routes: previous.routes.clone(), neighbors };
+            // The kernel switches between IPv6 routers when one becomes unreachable, and reports no route change.
+            let is_unchanged = |&(link, key): &(u32, u128)| {
+                paths.find_neighbor(link, key).is_some() == previous.find_neighbor(link, key).is_some()
+            };
+            if self.gateways.iter().all(is_unchanged) {
+                return Ok(paths);
+            }
+        }
+        self.links = read_egress_links(&mut client, self.xdp_index)?;
+        let routes = read_routes(&mut client, &self.links, sources)?;
+        self.gateways = list_gateways(&routes);
+
         Ok(ReturnPaths { routes, neighbors: read_neighbors(&mut client, &self.links)? })
     }
+}
+
+/// Returns the interface index and [`address_key`] of each router in `routes`.
+fn list_gateways(routes: &[(SocketAddr, RouteRanges)]) -> BTreeSet<(u32, u128)> {
+    // Most listen addresses share their routes.
+    let mut seen = BTreeSet::new();
+    let distinct = routes.iter().filter(|(_, ranges)| seen.insert(ranges.as_ptr()));
+    let next_hops = distinct.flat_map(|(_, ranges)| ranges.iter()).flat_map(|(_, route)| match route {
+        KernelRoute::NextHops(next_hops) => &next_hops[..],
+        KernelRoute::Missing | KernelRoute::Rejected => &[],
+    });
+    next_hops.filter_map(|hop| Some((hop.link.index, address_key(hop.gateway?)))).collect()
 }
