@@ -153,6 +153,7 @@ pub fn choose_cluster(
 
 /// Searches `list` for the most usable cluster when the one at position `start_rank` is not up or does not
 /// accept `slot` (one of 64 equal shares of the clients). This is the slow path of `choose_cluster`.
+#[inline(never)]
 fn choose_alternative(
     list: &[ClusterId],
     start_rank: u8,
