@@ -27,8 +27,11 @@ use steerdns_core::authority::answer::worker::{Transport, Worker};
 
 /// How long a thread under load lets queries accumulate once its ring is empty. A wakeup costs more than a
 /// response, and without this delay nearly every query would cause one. A thread is under load if its last
-/// wait yielded several queries.
+/// wait yielded several queries, and they took less than [`MAX_LOADED_GAP`] to arrive.
 const COALESCE_DELAY: Duration = Duration::from_micros(250);
+/// If the ring stays empty for longer than this between bursts of queries, a delay would end before the next
+/// burst, and only add a wakeup.
+const MAX_LOADED_GAP: Duration = COALESCE_DELAY.saturating_mul(2);
 /// How soon to retry responses that found the interface's transmit queue full.
 const SEND_RETRY_DELAY: Duration = Duration::from_millis(2);
 
@@ -140,6 +143,8 @@ impl XdpQueue {
         let (mut clock, mut prefetch, mut frames) =
             (CachedClock::start(), BatchPrefetcher::new(BATCH_SIZE), Vec::with_capacity(BATCH_SIZE));
         let (mut last_check, mut frames_since_wait) = (clock.now().instant, 0);
+        // When the ring became empty, if it still is, and how long it stayed empty the last time.
+        let (mut empty_since, mut last_gap) = (None, Duration::ZERO);
         while !handler.is_stopping() {
             let (is_detached, now) = (self.link_state.is_detached.load(Ordering::Acquire), clock.now());
             if now.instant.saturating_duration_since(last_check) >= STOP_POLL_INTERVAL {
@@ -151,8 +156,9 @@ impl XdpQueue {
                 if is_detached {
                     break;
                 }
+                empty_since.get_or_insert(now.instant);
                 match std::mem::take(&mut frames_since_wait) {
-                    2.. => thread::park_timeout(COALESCE_DELAY),
+                    2.. if last_gap < MAX_LOADED_GAP => thread::park_timeout(COALESCE_DELAY),
                     _ => self.socket.wait_readable(if self.socket.has_pending_tx() {
                         SEND_RETRY_DELAY
                     } else {
@@ -160,6 +166,8 @@ impl XdpQueue {
                     }),
                 }
             } else {
+                last_gap =
+                    empty_since.take().map_or(last_gap, |since| now.instant.saturating_duration_since(since));
                 frames_since_wait += frames.len();
                 self.counters.received.add(frames.len() as u64);
                 frames.drain(..).for_each(|frame| self.add_to_batch(frame, &listeners));
