@@ -139,11 +139,13 @@ impl XdpAttachment {
     pub fn list_restrictions(&self) -> Vec<String> {
         let name = &self.interface.name;
         let generic_mode = self.native_mode_error.iter().map(|error| {
-            format!(
-                "XDP uses the slower generic mode, because the driver of `{name}` rejected native mode: {error} \
-                 (some drivers need a smaller MTU, or fewer queues in `ethtool -L {name}`)"
-            )
+            let hint = match error.raw_os_error() {
+                Some(libc::EOPNOTSUPP) => String::new(),
+                _ => format!(" (some drivers need a smaller MTU, or fewer queues in `ethtool -L {name}`)"),
+            };
+            format!("XDP uses the slower generic mode, because the driver of `{name}` rejected native mode: {error}{hint}")
         });
+
         let unknown_routes = self.route_error.iter().map(|error| {
             format!("regular sockets send all responses to XDP queries for now: {}", error.describe(name))
         });

@@ -123,9 +123,13 @@ fn responses_follow_changes_to_routes_rules_and_neighbors() {
         let object = ["nexthop add id 1 via 10.97.0.81 dev near", "route replace 198.51.100.0/29 nhid 1"];
         std::fs::write("/proc/sys/net/ipv4/nexthop_compat_mode", "0").unwrap();
         expect_after(&object, CLIENT_V4, SERVER_V4, BACKUP_ROUTER);
-        let multipath = ["route add 2001:db8:9::/48 nexthop via fd97::80 nexthop via fd97::81"];
-        expect_after(&multipath, "[2001:db8:9::1]:4000", SERVER_V6, BACKUP_ROUTER);
-        assert_eq!(next_hop(&link, "[2001:db8:9::2]:4000", SERVER_V6), 0x99);
+        run_ip("route add 2001:db8:9::/48 nexthop via fd97::80 nexthop via fd97::81 weight 3");
+        wait_until("three quarters of the clients use the second router", || {
+            let hops =
+                (0..40).map(|host| next_hop(&link, &format!("[2001:db8:9::{host:x}]:4000"), SERVER_V6));
+            (27..=33).contains(&hops.filter(|hop| *hop == BACKUP_ROUTER).count())
+        });
+
         assert_eq!(server.metric_sum("steerdns_xdp_socket_responses_total"), 0.0);
     });
 }

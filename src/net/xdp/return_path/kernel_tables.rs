@@ -270,13 +270,14 @@ fn parse_route(message: &[u8], links: &[EgressLink]) -> KernelRoute {
     let link_index = find_attribute(attributes, libc::RTA_OIF).and_then(|index| parse_u32(index).ok());
     let mut next_hops = Vec::from_iter(link_index.and_then(|index| parse_next_hop(index, attributes, links)));
     let mut multipath = find_attribute(attributes, libc::RTA_MULTIPATH).unwrap_or_default();
-    while let Some(&[len_0, len_1, flags, _weight, index @ ..]) =
+    while let Some(&[len_0, len_1, flags, extra_weight, index @ ..]) =
         multipath.first_chunk::<NEXT_HOP_HEADER_LEN>()
     {
         let len = usize::from(u16::from_ne_bytes([len_0, len_1]));
         let Some(attributes) = multipath.get(NEXT_HOP_HEADER_LEN..len) else { break };
         if flags & RTNH_F_DEAD == 0 {
-            next_hops.extend(parse_next_hop(u32::from_ne_bytes(index), attributes, links));
+            let next_hop = parse_next_hop(u32::from_ne_bytes(index), attributes, links);
+            next_hops.extend(next_hop.map(|hop| NextHop { weight: 1 + u16::from(extra_weight), ..hop }));
         }
         multipath = multipath.get(len.next_multiple_of(4)..).unwrap_or_default();
     }
@@ -294,7 +295,7 @@ fn parse_next_hop(link_index: u32, attributes: &[u8], links: &[EgressLink]) -> O
     let via = find_attribute(attributes, RTA_VIA).and_then(|via| via.get(2..));
     let gateway: Option<IpAddr> =
         find_attribute(attributes, libc::RTA_GATEWAY).or(via).map(parse_ip).transpose().ok()?;
-    Some(NextHop { gateway, link })
+    Some(NextHop { gateway, link, weight: 1 })
 }
 
 #[cfg(test)]

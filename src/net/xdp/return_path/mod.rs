@@ -58,6 +58,8 @@ struct NextHop {
     /// The router; `None` if clients are on the link.
     gateway: Option<IpAddr>,
     link: EgressLink,
+    /// The next hop's share of a multipath route, relative to the others; at least 1.
+    weight: u16,
 }
 
 /// The XDP interface, or a bond or VLAN interface whose frames leave through it.
@@ -111,27 +113,29 @@ impl ReturnPaths {
             None => return ResponseDelivery::Socket(SocketSendReason::Unresolved),
         };
         // A response is written over its query, so it has the same VLAN tags.
-        let mut usable = next_hops.iter().filter(|hop| hop.link.vlan_ids == sender.vlan_ids);
+        let usable = next_hops.iter().filter(|hop| hop.link.vlan_ids == sender.vlan_ids);
         let neighbor_of =
             |hop: &NextHop| self.find_neighbor(hop.link.index, hop.gateway.map_or(peer_key, address_key));
         let is_sender = |hop: &&NextHop| neighbor_of(hop).is_some_and(|neighbor| neighbor.mac == sender.mac);
         if let Some(hop) = usable.clone().find(is_sender) {
             return ResponseDelivery::Direct { mac: sender.mac, mtu: hop.link.mtu };
         }
-        let choice = (peer_key as usize).checked_rem(usable.clone().count());
-        let Some(hop) = choice.and_then(|choice| usable.nth(choice)) else {
+        let Some(hop) = select_by_weight(usable, peer_key) else {
             return ResponseDelivery::Socket(SocketSendReason::Route);
         };
-        match neighbor_of(hop) {
-            Some(neighbor) if !neighbor.claim_verification() => {
-                ResponseDelivery::Direct { mac: neighbor.mac, mtu: hop.link.mtu }
-            }
-            _ => ResponseDelivery::Socket(SocketSendReason::Unresolved),
+        // With several next hops, the kernel may send a response to another one than we would, so a single
+        // response does not suffice to verify a stale entry.
+        let is_usable = |neighbor: &&NeighborEntry| {
+            !neighbor.is_stale || next_hops.len() == 1 && !neighbor.claim_verification()
+        };
+        match neighbor_of(hop).filter(is_usable) {
+            Some(neighbor) => ResponseDelivery::Direct { mac: neighbor.mac, mtu: hop.link.mtu },
+            None => ResponseDelivery::Socket(SocketSendReason::Unresolved),
         }
     }
 
-    /// Makes the next response to each stale neighbor go through a socket. This must be repeated, because with
-    /// a multipath route the kernel may send that response to another neighbor.
+    /// Makes the next response to each stale neighbor go through a socket. This must be repeated, because the
+    /// kernel may send that response through a next hop on another interface.
     fn request_verification(&self) {
         for neighbor in self.neighbors.iter().filter(|neighbor| neighbor.is_stale) {
             neighbor.needs_verification.store(true, Ordering::Relaxed);
@@ -166,6 +170,23 @@ impl NeighborEntry {
     }
 }
 
+/// Selects one of `next_hops` by a hash of the client's [`address_key`], in proportion to their weights.
+/// Returns `None` if there are none.
+#[inline]
+fn select_by_weight<'h>(
+    mut next_hops: impl Iterator<Item = &'h NextHop> + Clone,
+    peer_key: u128,
+) -> Option<&'h NextHop> {
+    let total: u64 = next_hops.clone().map(|hop| u64::from(hop.weight)).sum();
+    // Fibonacci hashing, scaled to the total weight.
+    let hash = ((peer_key >> 64) as u64 ^ peer_key as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32;
+    let (point, mut sum) = ((hash * total) >> 32, 0);
+    next_hops.find(|hop| {
+        sum += u64::from(hop.weight);
+        point < sum
+    })
+}
+
 /// Returns an IP address as a number. An IPv4 address is converted to its IPv4-mapped form.
 #[inline]
 fn address_key(address: IpAddr) -> u128 {
@@ -187,11 +208,15 @@ mod tests {
         address_key(address.parse().unwrap())
     }
 
-    /// Returns paths with a default route through `routers`, which are the last bytes of both their IP and
-    /// MAC addresses. Router 9 is unresolved, and router 8 is stale.
+    /// Returns paths with a default route through `routers`, which are their weights and the last bytes of
+    /// their IP and MAC addresses. Router 9 is unresolved, and router 8 is stale.
     fn paths_through(link: EgressLink, routers: &[u8]) -> ReturnPaths {
         let address = |router: u8| IpAddr::from([10, 0, 0, router]);
-        let next_hops = routers.iter().map(|router| NextHop { gateway: Some(address(*router)), link });
+        let next_hops = routers.iter().map(|router| NextHop {
+            gateway: Some(address(*router)),
+            link,
+            weight: (*router).into(),
+        });
         let neighbor = |router: &u8| NeighborEntry {
             key: (link.index, address_key(address(*router))),
             mac: [*router; 6],
@@ -215,13 +240,20 @@ mod tests {
     }
 
     #[test]
-    fn multipath_route_prefers_the_sender_and_otherwise_spreads_clients() {
-        let paths = paths_through(UNTAGGED, &[1, 2]);
-        assert_eq!([0, 1].map(|client| deliver(&paths, client, 2, [0, 0])), [direct(2, 1500); 2]);
-        assert_eq!(
-            [0, 1].map(|client| deliver(&paths, client, BALANCER, [0, 0])),
-            [direct(1, 1500), direct(2, 1500)]
-        );
+    fn multipath_route_prefers_the_sender_and_otherwise_spreads_clients_by_weight() {
+        let paths = paths_through(UNTAGGED, &[1, 3]);
+        let count = |sender, router| {
+            (0..200).filter(|client| deliver(&paths, *client, sender, [0, 0]) == direct(router, 1500)).count()
+        };
+        assert_eq!(count(1, 1), 200);
+        assert!((45..=55).contains(&count(BALANCER, 1)) && count(BALANCER, 1) + count(BALANCER, 3) == 200);
+    }
+
+    #[test]
+    fn stale_next_hop_of_a_multipath_route_is_left_to_the_kernel() {
+        let paths = paths_through(UNTAGGED, &[7, 8]);
+        let deliveries: Vec<_> = (0..20).map(|client| deliver(&paths, client, BALANCER, [0, 0])).collect();
+        assert!(deliveries.contains(&direct(7, 1500)) && !deliveries.contains(&direct(8, 1500)));
     }
 
     #[test]
