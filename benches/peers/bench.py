@@ -318,7 +318,7 @@ def load(a, wl, mix, port, rate, secs, warm, more=()):
 
 
 def measure(a, run, wl, mix, rate, secs, more=()):
-    warm = 0.3 if rate == 0 else 0.2
+    warm = min(0.3 if rate == 0 else 0.2, secs / 2)
     load(a, wl, mix, run.port, rate, warm, 0, more)   # warm-up, not counted
     pids = tree(run.p.pid)
     c0, k0, l0 = cpu_ns(pids), core_stat(a.server_core), core_stat(a.load_core)

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Compares the XDP engine with the socket engine, the echo and Knot's XDP mode, over veth: CPU time of the whole machine, and a flood.
+"""The XDP engine beside the socket engine and the echo, over veth: processor time of the whole machine, and a flood.
 
   ./xdp.py                             # 12 rounds at two loads, then the flood (3 minutes); needs root, ethtool and an idle machine
   ./xdp.py --rounds 2 --flood-rounds 0
@@ -11,7 +11,6 @@ import contextlib
 import json
 import os
 import random
-import shutil
 import signal
 import socket
 import struct
@@ -36,7 +35,7 @@ FRAMES, HONEST = 8192, 256
 # How often pbframes repeats each frame of a flood.
 BURST = 32
 NAMES = {"none": "the generator alone", "echo": "echo", "mmsg": "steerdns, sockets", "xdp": "steerdns, XDP",
-         "knot": "Knot, XDP, static zone", "knotgeo": "Knot, XDP, mod-geoip"}
+         "before": "the build of --before, XDP"}
 INSIDE = "PB_XDP_INSIDE"
 
 
@@ -79,6 +78,7 @@ class Server:
 
     def __init__(self, a: argparse.Namespace, name: str, stack: contextlib.ExitStack) -> None:
         self.a, self.name, self.near, self.far = a, name, "pb-" + name, "pbs-" + name
+        self.engine, self.binary = ("xdp", a.before) if name == "before" else (name, a.steerdns)
         holding = ["unshare", "--net", "--mount", "sh", "-c", "mount -t sysfs sysfs /sys && echo && exec sleep 3600"]
         holder = self.child(stack, holding)
         assert holder.stdout and holder.stdout.readline(), "no namespace"
@@ -109,16 +109,10 @@ class Server:
         if self.name == "echo":
             return [self.a.bin + "/pbecho", "-a", SERVER, "-p", "53"]
         home = f"{self.a.work}/xdp-{self.name}"
-        if self.name.startswith("knot"):
-            command = (configs.knot if self.name == "knotgeo" else configs.knot_static)(home, "w1", 53, self.a.mmdb)
-            # Its sockets listen only on loopback, so every answer comes from XDP.
-            with open(home + "/knot.conf", "a") as config:
-                config.write(f"xdp:\n    listen: {self.far}@53\n")
-            return command
-        command = configs.steerdns(home, "w1", 53, "", binary=self.a.steerdns)
-        interface = f'interface = "{self.far}"\n' if self.name == "xdp" else ""
+        command = configs.steerdns(home, "w1", 53, "", binary=self.binary)
+        interface = f'interface = "{self.far}"\n' if self.engine == "xdp" else ""
         configs.w(home + "/steerdns.toml", f'listen = ["{SERVER}:53"]\nlog = "error"\n[rrl]\nallow = ["{CLIENT}/32"]\n'
-                  f'[udp]\nthreads = 1\nengine = "{self.name}"\n{interface}')
+                  f'[udp]\nthreads = 1\nengine = "{self.engine}"\n{interface}')
         return command
 
     @contextlib.contextmanager
@@ -145,10 +139,10 @@ class Server:
                         break
                 if time.monotonic() > until or self.process.poll() is not None:
                     sys.exit(f"{self.name} does not answer")
-        if self.name in ("mmsg", "xdp"):
+        if self.name != "echo":
             config = f"{self.a.work}/xdp-{self.name}/steerdns.toml"
-            udp = json.loads(subprocess.check_output([self.a.steerdns, "status", "--config", config]))["udp"]
-            if udp["engine"] != self.name:
+            udp = json.loads(subprocess.check_output([self.binary, "status", "--config", config]))["udp"]
+            if udp["engine"] != self.engine:
                 sys.exit(f"{self.name} is not the engine: {udp}")
 
     def answers(self) -> int:
@@ -222,10 +216,6 @@ def costs(a: argparse.Namespace, servers: list[Server], capacity: float) -> None
             net = spread((us[name] - us["none"]) / (us["mmsg"] - us["none"]) for us in rounds)
             rest = "|" if name == "none" else f"{net} | {100 * med(part[name] for part in answered):.1f} %"
             print(f"| {share} %, {rate:,.0f}/s | {words} | {med(us[name] for us in rounds):.2f} | {whole} | {rest} |")
-        for knot in (name for name in rounds[0] if name.startswith("knot")):
-            whole = spread(us["xdp"] / us[knot] for us in rounds)
-            net = spread((us["xdp"] - us["none"]) / (us[knot] - us["none"]) for us in rounds)
-            print(f"| {share} % | {NAMES['xdp']}, relative to {NAMES[knot]} | | {whole} | {net} | |")
 
 
 def floods(a: argparse.Namespace, servers: list[Server]) -> None:
@@ -258,9 +248,7 @@ def main() -> None:
         os.execvpe("unshare", ["unshare", "--net", sys.executable, *sys.argv], {**os.environ, INSIDE: "1"})
     bench.begin(a, ("pbecho", "pbframes"), city=False)
     with contextlib.ExitStack() as stack:
-        has_knot = shutil.which("knotd") is not None
-        available = {"knot": has_knot, "knotgeo": has_knot and os.path.exists(a.mmdb)}
-        servers = {name: Server(a, name, stack) for name in NAMES if available.get(name, True)}
+        servers = {name: Server(a, name, stack) for name in NAMES if name != "before" or a.before}
         sockets = servers["mmsg"]
         slices = [sockets.send(sockets.frames, a.secs, 0) for _ in range(3)]
         capacity = med(told["answered"] / told["seconds"] for told in slices)
