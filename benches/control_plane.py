@@ -208,7 +208,7 @@ def main() -> None:
     parser.add_argument("program")
     parser.add_argument("--kind", choices=list(SIZES), help="measure only address sets or only services")
     parser.add_argument("--size", type=int, help="the number of address sets or services, instead of a small and a large one")
-    parser.add_argument("--seconds", type=float, default=6, help="the duration of each idle measurement and of each health change")
+    parser.add_argument("--seconds", type=float, default=10, help="the duration of each idle measurement and of each health change")
     options = parser.parse_args()
     nodes = MockNodes()
     print("Percentages are shares of one core without requests. The other figures are milliseconds of CPU time.")
