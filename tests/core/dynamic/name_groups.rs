@@ -15,7 +15,7 @@ use super::{DynamicZoneFixture, config_files};
 use crate::support::proptest_config;
 
 /// Starts a server where `sin` has 20 healthy addresses, and a name for each of their 190 pairs.
-fn server_with_all_pairs() -> DynamicZoneFixture {
+pub(super) fn server_with_all_pairs() -> DynamicZoneFixture {
     let mut zone = DynamicZoneFixture::new();
     let pairs = (1..=20).flat_map(|one| (1..one).map(move |other| (one, other)));
     let lines = pairs

@@ -148,12 +148,8 @@ fn a_drain_of_one_address_predicts_the_failover_of_its_name() {
 
 #[test]
 fn names_are_evaluated_in_a_few_groups_however_many_address_sets_they_have() {
-    let mut zone = DynamicZoneFixture::new();
-    let pairs = (1..=20).flat_map(|one| (1..one).map(move |other| (one, other)));
-    let lines = pairs
-        .flat_map(|(one, other)| [one, other].map(|ip| format!("add n{one}-{other} 60 A 203.0.113.{ip}")));
-    assert_eq!(zone.send_update("sin", &lines.collect::<Vec<_>>()), "NOERROR");
-    zone.set_health("all", true);
+    let mut zone = super::name_groups::server_with_all_pairs();
+
     let groups = |zone: &DynamicZoneFixture| -> Vec<(usize, bool)> {
         collect_name_groups(&[&zone.server.sim.snapshot])
             .iter()
