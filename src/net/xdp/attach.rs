@@ -147,7 +147,10 @@ impl XdpAttachment {
         });
 
         let unknown_routes = self.route_error.iter().map(|error| {
-            format!("regular sockets send all responses to XDP queries for now: {}", error.describe(name))
+            format!(
+                "all XDP responses are temporarily sent through regular sockets: {}",
+                error.describe(name)
+            )
         });
         generic_mode
             .chain(unknown_routes)

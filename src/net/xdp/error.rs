@@ -76,8 +76,8 @@ impl XdpError {
             XdpError::MacChanged => format!("the MAC address of interface `{interface}` changed"),
             XdpError::TooManyRoutes => format!(
                 "the routing table is too large to check the route of each response; the limit is {MAX_ROUTES} \
-                 routes, or fewer with source-based rules (set `route_check = false` in `[udp]` if responses \
-                 can always return through the router that delivered the query)"
+                 routes and rules, or fewer with source-based rules (set `route_check = false` in `[udp]` if \
+                 responses can always return through the router that delivered the query)"
             ),
             XdpError::TransmitStalled => format!(
                 "a transmit queue of `{interface}` stopped sending responses (if the driver uses zero-copy \

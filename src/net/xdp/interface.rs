@@ -22,7 +22,7 @@ pub struct XdpInterface {
     /// The number of receive queues that XDP can serve. An AF_XDP socket sends through the transmit queue with
     /// the same index, and the kernel reports no error if there is none.
     pub queue_count: u32,
-    /// The number of all receive queues.
+    /// The total number of receive queues.
     pub(super) rx_queue_count: u32,
     /// Whether the interface is up and has a carrier.
     pub(super) is_running: bool,

@@ -160,7 +160,8 @@ fn monitor_interface(
         if unrouted.observe_count(stats.sum_queues(|queue| &queue.unrouted_responses)) {
             restrictions.push(
                 "XDP returns some responses to the MAC address that sent the query, because there is no route to \
-                 the client or the firewall rejects them; a load balancer at that address may drop them"
+                 the client or the firewall rejects the responses; a load balancer at that address may \
+                 drop these responses"
                     .into(),
             );
         }

@@ -85,7 +85,7 @@ impl UdpStats {
         text.family("steerdns_xdp_packets_total", MetricKind::Counter, help).add_sample(&[], received);
         let help = "Total number of responses to XDP queries that were sent through a regular socket, because \
                     the route uses another interface or VLAN (`route`), the next hop's MAC address had to be \
-                    resolved (`unresolved`), or the response was too large (`size`).";
+                    resolved or verified (`unresolved`), or the response was too large (`size`).";
         let mut family = text.family("steerdns_xdp_socket_responses_total", MetricKind::Counter, help);
         for reason in SocketSendReason::ALL {
             let count = self.sum_queues(|queue| &queue.socket_responses[reason as usize]);

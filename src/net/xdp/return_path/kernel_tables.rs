@@ -130,7 +130,7 @@ fn parse_neighbor(message: &[u8]) -> Option<NeighborEntry> {
 /// Only next hops on `links` are listed. Fails with `QuotaExceeded` if there are too many routes.
 ///
 /// The kernel's decision can change only where the prefix of a route or rule starts or ends. Asking the kernel
-/// once between each two such points covers policy routing and metrics without reimplementing them.
+/// once per range between these points covers policy routing and metrics without reimplementing them.
 pub(super) fn read_routes(
     client: &mut NetlinkClient,
     links: &[EgressLink],

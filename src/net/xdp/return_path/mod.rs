@@ -123,7 +123,7 @@ impl ReturnPaths {
         let Some(hop) = select_by_weight(usable, peer_key) else {
             return ResponseDelivery::Socket(SocketSendReason::Route);
         };
-        // With several next hops, the kernel may send a response to another one than we would, so a single
+        // With several next hops, the kernel may choose a different one than we would, so a single
         // response does not suffice to verify a stale entry.
         let is_usable = |neighbor: &&NeighborEntry| {
             !neighbor.is_stale || next_hops.len() == 1 && !neighbor.claim_verification()

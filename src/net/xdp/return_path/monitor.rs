@@ -14,7 +14,7 @@ use super::kernel_tables::{read_egress_links, read_neighbors, read_routes};
 use super::netlink::{NetlinkClient, RouteNotifications, TableChange};
 use super::{EgressLink, KernelRoute, ReturnPaths, RouteRanges, address_key};
 
-/// After reading the kernel's tables, the monitor pauses for this many times as long as that took, so that
+/// After reading the kernel's tables, the monitor pauses for this multiple of the read's duration, so that
 /// constant route changes use at most a tenth of a core.
 const PAUSE_FACTOR: u32 = 9;
 
