@@ -24,6 +24,8 @@ use crate::support::server_process::{ServerProcess, udp_exchange, wait_until, wa
 
 /// Addresses on `lo`, as with anycast.
 const ANYCAST: [&str; 2] = ["192.0.2.53:53", "[2001:db8::53]:53"];
+/// The configuration for tests that may send queries faster than the default rate limit allows.
+const NO_RATE_LIMIT: &str = "[rrl]\nrate = 0\n";
 
 /// Builds a query for `name`, which is relative to live.example.com and is either empty or ends with a dot.
 fn zone_query(name: &str, qtype: &str) -> TestQuery {
@@ -79,7 +81,7 @@ fn assert_engines_agree(veth: &VethPair, listen: &[&str], size: u16) -> (ServerF
     }
     let fixture = xdp_fixture(
         listen,
-        &format!("[edns]\nsize = {size}\n[explain]\nallow = [\"0.0.0.0/0\", \"::/0\"]\n"),
+        &format!("{NO_RATE_LIMIT}[edns]\nsize = {size}\n[explain]\nallow = [\"0.0.0.0/0\", \"::/0\"]\n"),
     );
     let text = |len: usize| format!("t{len} TXT{}\n", format!(" {}", "x".repeat(19)).repeat(len / 20));
     fixture.write_file(
@@ -201,7 +203,7 @@ fn responses_mirror_vlan_tags_and_mac_address_and_bad_frames_are_dropped() {
 #[test]
 fn all_queues_recycle_their_frames_and_count_overflows() {
     run_with_veth(3, |veth| {
-        let fixture = xdp_fixture(&[SERVER_V4, SERVER_V6], "[rrl]\nrate = 0\n");
+        let fixture = xdp_fixture(&[SERVER_V4, SERVER_V6], NO_RATE_LIMIT);
         let (served, query) = (fixture.start_warm_server(), zone_query("ns1.", "A").to_bytes());
         assert_eq!(engine_status(&served)["xdp"], "on `near`: 3 queues, native mode, no zero-copy");
         // A hash of the ports selects the queue. All clients send at once, so that batches contain both

@@ -7,7 +7,7 @@ use super::veth::{
     PacketSocket, SERVER_V4, SERVER_V6, VethPair, engine_status, run_ip, run_with_veth, xdp_fixture,
     xdp_packet_count,
 };
-use super::zone_query;
+use super::{NO_RATE_LIMIT, zone_query};
 use crate::support::frames::TestFrame;
 use crate::support::netns::run_checked;
 use crate::support::programs::are_installed;
@@ -89,8 +89,8 @@ fn responses_follow_changes_to_routes_rules_and_neighbors() {
     run_with_veth(1, |veth| {
         add_routers();
         veth.add_to_loopback("192.0.2.53/32");
-        let (fixture, link) = (xdp_fixture(&["0.0.0.0:53", "[::]:53"], ""), veth.open_packet_socket());
-        let server = fixture.start_warm_server();
+        let fixture = xdp_fixture(&["0.0.0.0:53", "[::]:53"], NO_RATE_LIMIT);
+        let (server, link) = (fixture.start_warm_server(), veth.open_packet_socket());
         let expect_after = |changes: &[&str], client: &str, address: &str, router: u8| {
             changes.iter().for_each(|change| run_ip(change));
             wait_until(&format!("{changes:?} takes effect"), || next_hop(&link, client, address) == router);
