@@ -41,7 +41,7 @@ impl SteeringClient {
     /// Determines the address to steer by for a query from `peer`: that of the ECS `subnet`, or else the
     /// resolver's. A subnet in a special-purpose block, such as a private network, is used only if the
     /// operator has given it a location, which `located` records.
-    #[inline]
+    #[inline(always)]
     pub fn new(subnet: Option<&ClientSubnet>, peer: IpAddr, located: &LocatedNetworks) -> SteeringClient {
         let Some(address) = subnet.and_then(ClientSubnet::address) else {
             return SteeringClient {

@@ -123,7 +123,7 @@ impl PolicyMap {
     }
 
     /// Looks up the cluster preference list and the ECS scope prefix length for a client.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn lookup(&self, address: IpAddr) -> PolicyMapEntry {
         match address {
             IpAddr::V4(v4) => self.lookup_v4(v4.into()),

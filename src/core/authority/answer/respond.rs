@@ -47,7 +47,8 @@ use crate::dns::zone::tree::{RouteId, SteeredKind};
 /// `buf` must hold at least [`BUFFER_LEN_MIN`](crate::dns::wire::query::BUFFER_LEN_MIN) bytes, and the
 /// longest response that the transport allows.
 // Callers use a function pointer. An inline function would be compiled in the crate that creates the pointer,
-// which is optimized for size.
+// which is optimized for size. The functions on the common path are `inline(always)`, because the compiler
+// does not inline them once they have several callers.
 #[inline(never)]
 pub fn respond(
     snapshot: &Snapshot,
@@ -365,7 +366,7 @@ pub(super) fn has_trusted_subnet(plan: &Plan, query: &Query, peer: IpAddr) -> bo
 }
 
 /// Copies a precompiled response after the question, and truncates it if it would end beyond offset `limit`.
-#[inline]
+#[inline(always)]
 pub(super) fn copy_precompiled(
     snapshot: &Snapshot,
     name: &QueryName,

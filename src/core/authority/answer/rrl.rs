@@ -151,7 +151,7 @@ impl ResponseRateLimiter {
     }
 
     /// Counts a response to `peer` in the second `unix_secs`, and returns whether to send, slip or drop it.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn check_response(
         &mut self,
         config: &Option<RrlConfig>,

@@ -146,7 +146,7 @@ pub(super) fn extended_error_for(reason: ChoiceReason) -> Option<&'static Extend
 
 /// Writes one record per `WIDTH`-byte address, starting with a different address for each `rotation`. Returns
 /// the end offset and the record count, or `None` if the records would exceed `limit`.
-#[inline]
+#[inline(always)]
 pub(super) fn write_address_records<const WIDTH: usize>(
     buf: &mut [u8],
     offset: usize,

@@ -140,7 +140,7 @@ pub struct ParsedQuery {
 
 impl ParsedQuery {
     /// Parses the query in the first `len` bytes of `buf`, unless it was parsed ahead of time.
-    #[inline]
+    #[inline(always)]
     pub(super) fn parse(&mut self, buf: &[u8], len: usize) -> Result<(), QueryRejection> {
         match self.preparsed.take() {
             Some(result) => result,

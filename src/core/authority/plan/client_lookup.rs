@@ -30,7 +30,7 @@ impl Plan {
     /// Determines which address identifies the client of a query: the ECS `subnet` if it is usable, or else
     /// the resolver `peer`. The subnet is ignored if ECS is off in `route` (the service's steering settings)
     /// or the resolver is distrusted.
-    #[inline]
+    #[inline(always)]
     pub fn identify_client(
         &self,
         route: &ServiceRoute,
@@ -66,7 +66,7 @@ impl Plan {
     /// Looks up a client's clusters in order of preference, and the answer's ECS scope, for `route` (a
     /// service in one address family). Equivalent to [`Plan::map_client`], but borrows the query's source
     /// address `peer`, which saves a copy on the fast path.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn map_client_with_peer(
         &self,
         route: &ServiceRoute,

@@ -496,7 +496,7 @@ impl Snapshot {
     /// the chosen cluster, given the cluster health `pools` from [`Snapshot::pools_for_client`]. They change
     /// with the round-robin counter `rotation`, unless `address_source` says that the client is identified by
     /// its ECS subnet or the service is configured as sticky.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn addresses_in_pools<'s>(
         &'s self,
         pools: &'s [Arc<ClusterPools>],

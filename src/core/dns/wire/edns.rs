@@ -177,7 +177,7 @@ impl ClientSubnet {
 
     /// Parses the option and enforces RFC 7871 §6: valid FAMILY and SOURCE, SCOPE 0, and no bytes or bits
     /// beyond SOURCE.
-    #[inline]
+    #[inline(always)]
     fn parse(option: &[u8]) -> Result<ClientSubnet, EdnsError> {
         let (&[high, low, source_len, scope_len], bytes) =
             option.split_first_chunk().ok_or(EdnsError::InvalidSubnet)?;
@@ -289,7 +289,7 @@ pub(crate) fn response_opt_len(subnet: Option<&ClientSubnet>) -> usize {
 ///
 /// `subnet` is the client subnet and the scope prefix length for which the answer is valid. FAMILY, SOURCE
 /// and ADDRESS are echoed unchanged (RFC 7871 §7.2.1).
-#[inline]
+#[inline(always)]
 pub(crate) fn write_opt(
     out: &mut [u8],
     payload_size: u16,

@@ -28,7 +28,7 @@ impl Default for QueryName {
 impl QueryName {
     /// Parses the uncompressed name after the header and returns its end offset, which may be past the end of
     /// the packet. Returns `None` if the name is invalid.
-    #[inline]
+    #[inline(always)]
     pub(super) fn parse_from_query(&mut self, packet: &[u8; BUFFER_LEN_MIN]) -> Option<usize> {
         let mut offset = HEADER_LEN;
         let mut labels = 0;
@@ -161,7 +161,7 @@ impl QueryName {
 
 /// Copies the first `len` bytes of `name` into `words` in lowercase, and returns their hash. `name` must be
 /// at least one word longer than `len`.
-#[inline]
+#[inline(always)]
 fn lowercase_and_hash(words: &mut NameWords, name: &[u8], len: usize) -> u64 {
     let mut hash = HASH_SEED ^ len as u64;
     let (chunks, _) = name.as_chunks();

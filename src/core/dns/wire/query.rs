@@ -92,7 +92,7 @@ pub(crate) fn parse_query(buf: &[u8], len: usize, name: &mut QueryName) -> Resul
 /// After a rejection, `edns` holds as much of the OPT record as was parsed, and `tsig_offset` is valid.
 /// `question_end` is also valid if there is a TSIG record. The other fields may be left over from an earlier
 /// query.
-#[inline]
+#[inline(always)]
 pub fn parse_query_into(
     buf: &[u8],
     len: usize,

@@ -218,7 +218,7 @@ impl CompiledZones {
     }
 
     /// Looks up the answer to a query (RFC 1034 §4.3.2). Overwrites `scratch`.
-    #[inline]
+    #[inline(always)]
     pub fn lookup(&self, name: &QueryName, scratch: &mut QueryName, qtype: u16) -> LookupResult {
         match self.find_node(name) {
             Some(node) => self.answer_for_type(node, qtype),
@@ -252,7 +252,7 @@ impl CompiledZones {
 
     /// Returns the answer that is stored at a name (`node`) for `qtype`, or its answer for all other types,
     /// such as NODATA, if it has no such RRset. ANY may get a synthesized HINFO record or the CNAME instead.
-    #[inline]
+    #[inline(always)]
     fn answer_for_type(&self, node: &CompiledNode, qtype: u16) -> LookupResult {
         if node.first.rtype == qtype {
             return to_lookup_result(node.first.answer);
@@ -270,7 +270,7 @@ impl CompiledZones {
 
     /// Returns the precompiled lookup data for exactly this name, or `None` if the name does not exist. Does
     /// not match wildcards.
-    #[inline]
+    #[inline(always)]
     fn find_node(&self, name: &QueryName) -> Option<&CompiledNode> {
         self.candidate_nodes(name.hash()).map(|node| &self.nodes[node as usize]).find(|node| {
             let stored = &self.name_words[node.name_offset as usize..];

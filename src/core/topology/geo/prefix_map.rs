@@ -237,7 +237,7 @@ impl PrefixMap {
 
     /// Looks up an address, given as its leading 64 bits, and returns the value and length of the prefix that
     /// contains it.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn get(&self, key: u64) -> (u32, u8) {
         let entry = self.root[(key >> 48) as usize];
         let Some(mut node_index) = entry.node_index() else { return (entry.0 >> 8, entry.0 as u8) };
