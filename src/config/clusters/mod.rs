@@ -26,6 +26,7 @@ use crate::document::{
 use crate::schema;
 use crate::server::fleet::{RawVantage, parse_vantage};
 use crate::text::wording::{format_count, format_value};
+use steerdns_core::base::edition::Edition;
 use steerdns_core::dns::wire::name::Name;
 use steerdns_core::health::quorum::MAX_VANTAGES;
 use steerdns_core::topology::cluster::{
@@ -103,15 +104,20 @@ impl RawCluster {}
 
 /// Parses clusters.toml, which defines the clusters (groups of servers), their health checks and the steering
 /// policies. Adds any errors to `diagnostics`.
-pub fn parse_clusters_config(source: &Arc<SourceFile>, diagnostics: &mut Vec<Diagnostic>) -> ClustersConfig {
-    let (file, parse_status) = parse_document(source, &schema::CLUSTERS, diagnostics, parse_root_table);
+pub fn parse_clusters_config(
+    source: &Arc<SourceFile>,
+    edition: Edition,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> ClustersConfig {
+    let (file, parse_status) =
+        parse_document(source, &schema::CLUSTERS, edition, diagnostics, parse_root_table);
     ClustersConfig { parse_status, ..file }
 }
 
 /// Returns the configuration without any clusters that is used when clusters.toml does not exist.
-pub(crate) fn missing_clusters_config() -> ClustersConfig {
+pub(crate) fn missing_clusters_config(edition: Edition) -> ClustersConfig {
     let empty = Arc::new(SourceFile { path: schema::CLUSTERS.name.into(), text: String::new() });
-    ClustersConfig { exists: false, ..parse_clusters_config(&empty, &mut Vec::new()) }
+    ClustersConfig { exists: false, ..parse_clusters_config(&empty, edition, &mut Vec::new()) }
 }
 
 /// Parses the top level of clusters.toml. Reports names that differ only in case, and too many health checks,
@@ -324,7 +330,7 @@ mod tests {
     fn parse_valid_config(text: &str) -> ClustersConfig {
         let mut diagnostics = Vec::new();
         let source = Arc::new(SourceFile { path: "zones/clusters.toml".into(), text: text.into() });
-        let file = parse_clusters_config(&source, &mut diagnostics);
+        let file = parse_clusters_config(&source, Edition::V1, &mut diagnostics);
         assert!(diagnostics.is_empty(), "{diagnostics:?}");
         file
     }

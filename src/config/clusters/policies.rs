@@ -307,11 +307,12 @@ mod tests {
     use super::*;
     use crate::clusters;
     use crate::diagnostic::SourceFile;
+    use steerdns_core::base::edition::Edition;
 
     fn parse_valid_policy(text: &str) -> RawPolicy {
         let mut diagnostics = Vec::new();
         let source = Arc::new(SourceFile { path: "zones/clusters.toml".into(), text: text.into() });
-        let mut file = clusters::parse_clusters_config(&source, &mut diagnostics);
+        let mut file = clusters::parse_clusters_config(&source, Edition::V1, &mut diagnostics);
         assert!(diagnostics.is_empty(), "{diagnostics:?}");
         file.policies.remove(0)
     }

@@ -29,6 +29,7 @@ pub use paths::normalize_path;
 pub(crate) use paths::resolve_relative_path;
 use spanned::DocumentContext;
 pub use spanned::{ParseStatus, SpannedValue};
+use steerdns_core::base::edition::Edition;
 pub(crate) use table::TableReader;
 pub(crate) use value::ConfigValue;
 
@@ -39,6 +40,7 @@ pub(crate) use value::ConfigValue;
 pub(crate) fn parse_document<T>(
     source: &Arc<SourceFile>,
     schema: &schema::FileSchema,
+    edition: Edition,
     diagnostics: &mut Vec<Diagnostic>,
     visit: impl FnOnce(TableReader<'_>, &mut Vec<Diagnostic>) -> T,
 ) -> (T, ParseStatus) {
@@ -46,7 +48,7 @@ pub(crate) fn parse_document<T>(
     let lines = LineIndex::new(&source.text);
     let syntax = SyntaxReport::new(source, &lines, root.get_ref(), &errors);
     let parse_status = if errors.is_empty() { ParseStatus::Complete } else { ParseStatus::Partial };
-    let document = DocumentContext { source, parse_status, root_schema: schema.root };
+    let document = DocumentContext { source, parse_status, edition, root_schema: schema.root };
     let table = TableReader::new(
         document,
         schema.root,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use crate::diagnostic::{SourceFile, SourceSpan};
 use crate::schema;
+use steerdns_core::base::edition::Edition;
 
 /// A value and its span in the source file.
 #[derive(Clone, Debug)]
@@ -37,6 +38,7 @@ pub enum ParseStatus {
 pub(super) struct DocumentContext<'d> {
     pub(super) source: &'d Arc<SourceFile>,
     pub(super) parse_status: ParseStatus,
+    pub(super) edition: Edition,
     pub(super) root_schema: &'static schema::TableSchema,
 }
 

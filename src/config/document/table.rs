@@ -9,9 +9,10 @@ use toml::de::{DeTable, DeValue};
 use super::spanned::{DocumentContext, ParseStatus, SpannedValue};
 use super::value::{ConfigValue, lookup_variant};
 use crate::diagnostic::{Diagnostic, SourceSpan};
-use crate::schema::{self, KeyPresence, KeySchema, ValueType};
+use crate::schema::{self, KeySchema, ValueType};
 use crate::text::duration;
 use crate::text::wording::{closest_match, format_list, format_value};
+use steerdns_core::base::edition::Edition;
 
 /// A key and its value, as the TOML parser returns them.
 type TomlEntry<'d> = (&'d Spanned<Cow<'d, str>>, &'d Spanned<DeValue<'d>>);
@@ -61,6 +62,15 @@ impl<'d> TableReader<'d> {
     /// Returns the span of the table: its key, or its braces if it is inline.
     pub(crate) fn span(&self) -> &SourceSpan {
         &self.span
+    }
+
+    pub(crate) fn edition(&self) -> Edition {
+        self.document.edition
+    }
+
+    /// Selects the defaults of the keys and nested tables that are taken from now on.
+    pub(crate) fn set_edition(&mut self, edition: Edition) {
+        self.document.edition = edition;
     }
 
     /// Returns whether the table has no keys in the file.
@@ -124,10 +134,7 @@ impl<'d> TableReader<'d> {
     /// Returns the schema's default for the key `name`, converted by `parse`. Panics if there is no valid
     /// default.
     pub(crate) fn default_value<T>(&self, name: &str, parse: impl Fn(&'static str) -> Option<T>) -> T {
-        let default = match self.key_schema(name).presence {
-            KeyPresence::HasDefault(default) => parse(default),
-            KeyPresence::Required | KeyPresence::RequiredUnless(_) | KeyPresence::Optional => None,
-        };
+        let default = self.key_schema(name).default_in(self.edition()).and_then(parse);
         default.expect("the key must have a valid default in config/schema/")
     }
 

@@ -34,6 +34,7 @@ use crate::text::wording::format_value;
 use crate::validate::{ParsedConfig, RawZone, ReferencedFiles, ValidatedConfig, validate_config};
 use crate::zone_config::{self, ServicePolicy, ZoneConfig};
 use crate::zonefile::encoding;
+use steerdns_core::base::edition::Edition;
 use steerdns_core::dns::wire::name::Name;
 use steerdns_core::dns::zone::record::Record;
 use steerdns_core::topology::cluster::ClusterId;
@@ -47,7 +48,7 @@ pub type ParseZoneFn<'z> =
     dyn Fn(&Arc<SourceFile>, &Name, &mut Vec<Diagnostic>) -> (Vec<Record>, Vec<SourceSpan>) + 'z;
 
 /// A function that parses clusters.toml.
-pub type ParseClustersFn<'c> = dyn Fn(&Arc<SourceFile>, &mut Vec<Diagnostic>) -> ClustersConfig + 'c;
+pub type ParseClustersFn<'c> = dyn Fn(&Arc<SourceFile>, Edition, &mut Vec<Diagnostic>) -> ClustersConfig + 'c;
 
 /// The working copy to read from if `[git]` specifies a repository.
 #[derive(Clone, Copy)]
@@ -158,23 +159,31 @@ impl ConfigReader<'_> {
             }
         };
         let clusters = match self.read_optional_toml(&directory, &names, CLUSTERS_FILE) {
-            OptionalFile::Read(source) => (self.parse_clusters)(&source, &mut self.diagnostics),
-            OptionalFile::Missing => clusters::missing_clusters_config(),
-            OptionalFile::Unreadable => {
-                ClustersConfig { parse_status: ParseStatus::Partial, ..clusters::missing_clusters_config() }
+            OptionalFile::Read(source) => {
+                (self.parse_clusters)(&source, server.edition, &mut self.diagnostics)
             }
+            OptionalFile::Missing => clusters::missing_clusters_config(server.edition),
+            OptionalFile::Unreadable => ClustersConfig {
+                parse_status: ParseStatus::Partial,
+                ..clusters::missing_clusters_config(server.edition)
+            },
         };
         server.check_secrets =
             clusters.checks.iter().flat_map(|check| check.secrets.paths()).cloned().collect();
         let inventories = clusters.clusters.iter().filter_map(|cluster| cluster.discovery.as_ref());
         server.check_secrets.extend(inventories.filter_map(|inventory| inventory.token_file.clone()));
-        let zones = self.read_zones(&directory, &names);
+        let zones = self.read_zones(&directory, &names, server.edition);
         let includes = self.read_referenced_files(&server, &clusters, &zones);
         Some(ParsedConfig { server, clusters, zones, includes })
     }
 
     /// Reads all zones in `directory`, whose entries are `names`, and reports files that are ignored.
-    fn read_zones(&mut self, directory: &SpannedValue<PathBuf>, names: &BTreeSet<String>) -> Vec<RawZone> {
+    fn read_zones(
+        &mut self,
+        directory: &SpannedValue<PathBuf>,
+        names: &BTreeSet<String>,
+        edition: Edition,
+    ) -> Vec<RawZone> {
         let mut zones: BTreeMap<Name, (String, RawZone)> = BTreeMap::new();
         let mut zone_files = Vec::new();
         let stems = names.iter().filter_map(|name| Some((name, name.strip_suffix(".zone")?)));
@@ -220,7 +229,7 @@ impl ConfigReader<'_> {
             zone_files.extend(sources.map(|same| Arc::clone(&same[0].source)).chain([source]));
             let steering = match self.read_optional_toml(directory, names, &format!("{stem}.toml")) {
                 OptionalFile::Read(source) => {
-                    zone_config::parse_zone_config(&source, &origin, &mut self.diagnostics)
+                    zone_config::parse_zone_config(&source, &origin, edition, &mut self.diagnostics)
                 }
                 OptionalFile::Missing => ZoneConfig::default(),
                 OptionalFile::Unreadable => {
@@ -591,7 +600,7 @@ mod tests {
         };
         let diagnostics = &mut Vec::new();
         server::parse_server_config(&source(&schema::SERVER), diagnostics);
-        clusters::parse_clusters_config(&source(&schema::CLUSTERS), diagnostics);
+        clusters::parse_clusters_config(&source(&schema::CLUSTERS), Edition::LATEST, diagnostics);
         // A dynamic zone has no services.
         let (dynamic, others): (Vec<_>, Vec<_>) =
             example_lines(schema::ZONE.root, None).into_iter().partition(|line| line.starts_with("dynamic"));
@@ -599,6 +608,7 @@ mod tests {
             zone_config::parse_zone_config(
                 &Arc::new(SourceFile { path: schema::ZONE.name.into(), text }),
                 &origin,
+                Edition::LATEST,
                 diagnostics,
             );
         }

@@ -106,7 +106,8 @@ static CLUSTER: TableSchema = TableSchema::new(&[
         "0s",
         "Length of the slow-start period, during which traffic gradually returns to recovered nodes. \
          Increase this if cold caches cause a recovered cluster to fail again.",
-    ),
+    )
+    .in_edition_2("30s"),
     optional_key(
         "failback",
         Enum(&["auto", "manual"]),

@@ -7,6 +7,7 @@ use serde_json::{Map, Value, json};
 
 use super::file::{FILES, FileSchema};
 use super::key::{KeyPresence, KeySchema, TableSchema, ValueType};
+use steerdns_core::base::edition::Edition;
 
 /// The regular expression for a duration.
 const DURATION_PATTERN: &str = "^([0-9]+([.][0-9]+)?(d|h|ms|m|s))+$";
@@ -82,9 +83,11 @@ fn property_json_schema(entries: &[&KeySchema]) -> Value {
         format!("{kinds}{} ({})", replace_links_with_paths(key.description), key.value_type.describe())
     });
     schema["description"] = json!(descriptions.collect::<Vec<_>>().join("\n\n"));
-    if let [KeySchema { presence: KeyPresence::HasDefault(default), value_type, .. }] = entries {
+    if let [key] = entries
+        && let Some(default) = key.default_in(Edition::LATEST)
+    {
         // Every default is valid both as TOML and as JSON.
-        if let Ok(default) = serde_json::from_str::<Value>(&value_type.format_toml_value(default)) {
+        if let Ok(default) = serde_json::from_str::<Value>(&key.value_type.format_toml_value(default)) {
             schema["default"] = default;
         }
     }

@@ -1,6 +1,8 @@
 //! The types that define the schema. Parsers, the JSON Schema and docs/configuration.md all take a key's range,
 //! default and example from here.
 
+use steerdns_core::base::edition::Edition;
+
 /// The keys allowed in a TOML table.
 #[derive(Debug)]
 pub struct TableSchema {
@@ -37,8 +39,10 @@ pub struct KeySchema {
     pub name: &'static str,
     /// The type and range of the value.
     pub value_type: ValueType,
-    /// Whether the key is required, and its default.
+    /// Whether the key is required, and its default in edition 1.
     pub presence: KeyPresence,
+    /// The default in edition 2, if it differs.
+    edition_2_default: Option<&'static str>,
     /// What the key does, and when to change it.
     pub description: &'static str,
     /// The values of `kind` for which the key is allowed; empty means all.
@@ -215,7 +219,7 @@ pub(super) const fn optional_key(
     description: &'static str,
 ) -> KeySchema {
     let presence = if default.is_empty() { KeyPresence::Optional } else { KeyPresence::HasDefault(default) };
-    KeySchema { name, value_type, presence, description, kinds: &[], example: None }
+    KeySchema { name, value_type, presence, edition_2_default: None, description, kinds: &[], example: None }
 }
 
 /// Defines the schema of a required key in a TOML configuration file.
@@ -246,6 +250,20 @@ impl KeySchema {
     /// health check.
     pub(super) const fn for_kinds(self, kinds: &'static [&'static str]) -> KeySchema {
         KeySchema { kinds, ..self }
+    }
+
+    /// Gives this key another default in edition 2.
+    pub(super) const fn in_edition_2(self, default: &'static str) -> KeySchema {
+        KeySchema { edition_2_default: Some(default), ..self }
+    }
+
+    /// Returns the default in source form, if the key has one in `edition`.
+    pub(crate) fn default_in(&self, edition: Edition) -> Option<&'static str> {
+        let original = match self.presence {
+            KeyPresence::HasDefault(default) => Some(default),
+            KeyPresence::Required | KeyPresence::RequiredUnless(_) | KeyPresence::Optional => None,
+        };
+        self.edition_2_default.filter(|_| edition >= Edition::V2).or(original)
     }
 
     /// Sets the example value (in TOML syntax) that is shown to users for this configuration key, replacing
@@ -297,7 +315,9 @@ mod tests {
 
     fn assert_valid_defaults(table: &'static TableSchema) {
         for key in table.keys {
-            if let KeyPresence::HasDefault(default) = key.presence {
+            for default in
+                [Edition::V1, Edition::V2].into_iter().filter_map(|edition| key.default_in(edition))
+            {
                 assert!(is_valid_default(&key.value_type, default), "{}: {default}", key.name);
             }
             assert_valid_nested_schema(&key.value_type);

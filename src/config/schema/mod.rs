@@ -7,6 +7,8 @@
 //! ```text
 //! optional_key("idle", Duration("1s", "1h"), "10s", "What it does. When to increase or decrease it.")
 //! ```
+//!
+//! A released default never changes. To improve it for new files, append `.in_edition_2("30s")`.
 
 mod alerts;
 mod checks;

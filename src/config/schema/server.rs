@@ -8,6 +8,7 @@ use super::{alerts, eviction};
 use crate::server::RemovalPolicy;
 use crate::server::https::ClientHeader;
 use steerdns_core::authority::content_steering::PathwayMode;
+use steerdns_core::base::edition::Edition;
 use steerdns_core::dns::wire::tsig::TsigAlgorithm;
 use steerdns_core::topology::geo::embedded::BuiltinTable;
 
@@ -18,6 +19,14 @@ pub(super) const NETWORK: ValueType = Text("network", "192.0.2.0/24");
 pub(super) const TSIG_KEY_NAME: ValueType = Text("TSIG key name", "standby.example.com");
 
 pub(super) static ROOT: TableSchema = TableSchema::new(&[
+    optional_key(
+        "edition",
+        Integer(1, Edition::LATEST.number() as i64),
+        "",
+        "Set of defaults for all configuration files. Use `2`. Without this key, the defaults of edition 1 \
+         apply. See [Editions](upgrades.md#editions).",
+    )
+    .with_example("2"),
     required_key("listen", NonEmptyList(&SOCKET), "Addresses to listen on for DNS queries over UDP and TCP.")
         .with_example(r#"["127.0.0.1:5300", "[::1]:5300"]"#),
     optional_key(
@@ -409,10 +418,11 @@ static GEOIP: TableSchema = TableSchema::new(&[
         "builtin",
         Enum(&enum_keywords(&BuiltinTable::ALL)),
         "countries",
-        "Built-in geolocation table to use. The `regions` table (recommended) distinguishes regions within \
+        "Built-in geolocation table to use. The `regions` table distinguishes regions within \
          a country and supplies any data that your GeoIP databases lack. The `countries` table has one \
          location per country and is used only if no GeoIP databases are configured.",
-    ),
+    )
+    .in_edition_2("regions"),
     optional_key(
         "databases",
         List(&Text("path", "geoip/City.mmdb")),
@@ -641,7 +651,8 @@ static RELOAD: TableSchema = TableSchema::new(&[
         "How to handle a reload that removes many services, clusters or addresses. `tell` applies the \
          change and raises an alert. `hold` postpones the change until you run `steerdns reload \
          --accept-losses`.",
-    ),
+    )
+    .in_edition_2("hold"),
 ]);
 
 static GIT: TableSchema = TableSchema::new(&[

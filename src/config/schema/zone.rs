@@ -178,7 +178,8 @@ static DYNAMIC_SERVICE: TableSchema = TableSchema::new(&[
         "20s",
         "TTL of steered answers. This value overrides the TTL sent in dynamic updates. Health checks must \
          be able to detect a failure within this time.",
-    ),
+    )
+    .in_edition_2("5s"),
     optional_key(
         "detect_within",
         TTL,
@@ -310,7 +311,8 @@ static SERVICE: TableSchema = TableSchema {
             "TTL of the service's answers, in whole seconds. Health checks must be able to detect a \
              failure within this time. Decrease this for faster failover, or increase it to reduce the \
              number of queries.",
-        ),
+        )
+        .in_edition_2("5s"),
         optional_key(
             "detect_within",
             TTL,
@@ -420,7 +422,7 @@ static EXPOSE: TableSchema = TableSchema::new(&[
         "Health check that determines which nodes are returned for a cluster's hostname. If no service \
          runs this health check on a cluster, the cluster's own `check` is used instead.",
     ),
-    optional_key("ttl", TTL, "20s", "TTL of the records for cluster and node hostnames."),
+    optional_key("ttl", TTL, "20s", "TTL of the records for cluster and node hostnames.").in_edition_2("5s"),
 ]);
 
 const BINDING: ValueType = ValueType::Table(&HTTPS);

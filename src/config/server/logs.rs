@@ -9,6 +9,7 @@ use crate::diagnostic::{Diagnostic, SourceFile};
 use crate::document::{TableReader, parse_document};
 use crate::schema;
 use crate::text::values::parse_peer_address;
+use steerdns_core::base::edition::Edition;
 
 /// Logging settings.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -26,7 +27,7 @@ impl Default for LogConfig {
     /// schema.
     fn default() -> LogConfig {
         let empty = Arc::new(SourceFile { path: schema::SERVER.name.into(), text: String::new() });
-        parse_document(&empty, &schema::SERVER, &mut Vec::new(), |mut root, diagnostics| {
+        parse_document(&empty, &schema::SERVER, Edition::LATEST, &mut Vec::new(), |mut root, diagnostics| {
             parse_log(&mut root, diagnostics)
         })
         .0

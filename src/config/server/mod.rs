@@ -38,6 +38,7 @@ use crate::document::{
 use crate::schema;
 use crate::text::networks::take_prefix_list;
 use crate::text::values::{parse_listen_address, parse_peer_address, take_resolvers};
+use steerdns_core::base::edition::Edition;
 use steerdns_core::health::isolation_detector::{IsolationConfig, MAX_CANARIES};
 use steerdns_core::topology::geo::embedded::BuiltinTable;
 use steerdns_core::topology::geo::location::Prefix;
@@ -50,6 +51,8 @@ const BUFFER_BYTES_MIN: u16 = 1232;
 /// The validated settings of steerdns.toml. [`schema`] defines the range, default and description of each.
 #[derive(Clone, Debug)]
 pub struct ServerConfig {
+    /// The defaults of this file and of all files in the zone directory.
+    pub edition: Edition,
     /// The UDP and TCP listen addresses; at least one, without duplicates.
     pub listen: Vec<SocketAddr>,
     /// The directory of the zone files. With `[git]` it is within the repository.
@@ -227,7 +230,7 @@ impl RemovalPolicy {
 /// The `[geoip]` settings.
 #[derive(Clone, Debug, Default)]
 pub struct GeoipConfig {
-    /// The built-in table; `None` if the key is not set, which selects the default.
+    /// The built-in table; `None` if neither the key nor the edition chooses one, which selects the country table.
     pub builtin: Option<BuiltinTable>,
     /// GeoIP databases: each field comes from the first that has it.
     pub databases: Vec<SpannedValue<PathBuf>>,
@@ -248,7 +251,7 @@ impl GeoipConfig {
 /// Parses steerdns.toml. Invalid values are reported and replaced by their defaults.
 pub fn parse_server_config(source: &Arc<SourceFile>, diagnostics: &mut Vec<Diagnostic>) -> ServerConfig {
     let (server, parse_status) =
-        parse_document(source, &schema::SERVER, diagnostics, |table, diagnostics| {
+        parse_document(source, &schema::SERVER, Edition::V1, diagnostics, |table, diagnostics| {
             parse_root_table(source, table, diagnostics)
         });
     match extract_state_dir(source).filter(|_| parse_status == ParseStatus::Partial) {
@@ -270,7 +273,7 @@ pub fn extract_state_dir(source: &SourceFile) -> Option<PathBuf> {
         let path = |mut table: TableReader<'_>, diagnostics: &mut Vec<Diagnostic>| {
             table.take("state")?.parse_path(diagnostics)
         };
-        Some(parse_document(&single_line, &schema::SERVER, &mut Vec::new(), path).0?.value)
+        Some(parse_document(&single_line, &schema::SERVER, Edition::V1, &mut Vec::new(), path).0?.value)
     })
 }
 
@@ -281,6 +284,8 @@ fn parse_root_table(
     mut table: TableReader<'_>,
     diagnostics: &mut Vec<Diagnostic>,
 ) -> ServerConfig {
+    let edition = table.take("edition").map_or(Edition::V1, |value| parse_edition(&value, diagnostics));
+    table.set_edition(edition);
     let resolve_local = |text: &str| resolve_relative_path(&source.path, text);
     let listen = table
         .take_required("listen", diagnostics)
@@ -312,6 +317,7 @@ fn parse_root_table(
     let proxy_allow =
         parse_proxy_protocol(table.take_section("proxy_protocol", diagnostics), udp.engine, diagnostics);
     let server = ServerConfig {
+        edition,
         zones,
         state: state.value,
         nsid: table.take("nsid").and_then(|value| parse_nsid(&value, diagnostics)),
@@ -347,6 +353,20 @@ fn parse_root_table(
     };
     table.finish(diagnostics);
     server
+}
+
+/// Returns the latest edition after an error, because older defaults would cause misleading further errors.
+fn parse_edition(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Edition {
+    let number = value.as_integer().or_else(|| value.parse_integer(diagnostics));
+    let Some(number) = number else { return Edition::LATEST };
+    Edition::from_number(number).unwrap_or_else(|| {
+        let latest = Edition::LATEST;
+        let message = format!("unknown edition `{number}`: the latest edition in this release is {latest}");
+        let hint =
+            format!("set `edition = {latest}`, or upgrade steerdns if the file is for a later release");
+        diagnostics.push(Diagnostic::error(value.span.clone(), message).with_hint(hint));
+        latest
+    })
 }
 
 /// Reports a state directory that contains steerdns.toml or the zones: only the server can read it, and a
@@ -455,7 +475,8 @@ fn parse_geoip(
             .collect()
     };
     let (databases, geofeeds) = (paths("databases"), paths("geofeeds"));
-    let builtin = table.take("builtin").and_then(|value| value.parse_enum(&BuiltinTable::ALL, diagnostics));
+    let is_chosen = table.peek("builtin").is_some() || table.edition() >= Edition::V2;
+    let builtin = is_chosen.then_some(table.take_enum("builtin", &BuiltinTable::ALL, diagnostics));
     let span = Some(table.span().clone());
     table.finish(diagnostics);
     GeoipConfig { builtin, databases, geofeeds, span }

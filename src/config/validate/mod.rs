@@ -404,6 +404,7 @@ mod tests {
     use crate::diagnostic::render;
     use crate::server;
     use crate::zone_config;
+    use steerdns_core::base::edition::Edition;
     use steerdns_core::steering::rules::RuleOrder;
     use steerdns_core::steering::service::{AllDownAction, Service};
 
@@ -430,14 +431,22 @@ mod tests {
         let source = |path: &str, text: &str| Arc::new(SourceFile { path: path.into(), text: text.into() });
         let mut diagnostics = Vec::new();
         let origin = Name::parse("example.com.", None).unwrap();
-        let zone =
-            zone_config::parse_zone_config(&source("example.com.toml", zone), &origin, &mut diagnostics);
+        let zone = zone_config::parse_zone_config(
+            &source("example.com.toml", zone),
+            &origin,
+            Edition::V1,
+            &mut diagnostics,
+        );
         let config = ParsedConfig {
             server: server::parse_server_config(
                 &source("steerdns.toml", "listen = [\"[::1]:0\"]"),
                 &mut diagnostics,
             ),
-            clusters: clusters::parse_clusters_config(&source("clusters.toml", CLUSTERS), &mut diagnostics),
+            clusters: clusters::parse_clusters_config(
+                &source("clusters.toml", CLUSTERS),
+                Edition::V1,
+                &mut diagnostics,
+            ),
             zones: vec![RawZone {
                 origin,
                 records: Vec::new(),

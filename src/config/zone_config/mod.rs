@@ -21,6 +21,7 @@ use crate::schema;
 use crate::server::transfers::{RawTransferConfig, parse_nameserver_address, parse_transfer};
 use crate::text::values::{parse_name_in_zone, take_ttl};
 use crate::text::wording::{closest_match, format_value};
+use steerdns_core::base::edition::Edition;
 use steerdns_core::dns::dnssec::key::DnssecAlgorithm;
 use steerdns_core::dns::dnssec::signer::SigningPolicy;
 use steerdns_core::dns::wire::name::Name;
@@ -127,11 +128,13 @@ pub enum RawAllDown {
 pub fn parse_zone_config(
     source: &Arc<SourceFile>,
     origin: &Name,
+    edition: Edition,
     diagnostics: &mut Vec<Diagnostic>,
 ) -> ZoneConfig {
-    let (file, parse_status) = parse_document(source, &schema::ZONE, diagnostics, |table, diagnostics| {
-        parse_root_table(table, origin, diagnostics)
-    });
+    let (file, parse_status) =
+        parse_document(source, &schema::ZONE, edition, diagnostics, |table, diagnostics| {
+            parse_root_table(table, origin, diagnostics)
+        });
     ZoneConfig { parse_status, ..file }
 }
 
@@ -389,7 +392,7 @@ mod tests {
         let mut diagnostics = Vec::new();
         let source = Arc::new(SourceFile { path: "zones/live.example.com.toml".into(), text: text.into() });
         let origin = Name::parse("live.example.com.", None).unwrap();
-        let file = parse_zone_config(&source, &origin, &mut diagnostics);
+        let file = parse_zone_config(&source, &origin, Edition::V1, &mut diagnostics);
         assert!(diagnostics.is_empty(), "{diagnostics:?}");
         file
     }
