@@ -507,7 +507,7 @@ impl ProbeSimulation {
                 (self.now + elapsed, SimResult::Error)
             }
             (Some(_), Some(PartialFault::HungWorker(workers))) if request_count.is_multiple_of(workers) => {
-                (deadline, SimResult::Hung)
+                (connected_deadline, SimResult::Hung)
             }
             (Some(elapsed), _) => (self.now + elapsed, SimResult::Succeeded(elapsed)),
         };

@@ -61,8 +61,7 @@ fn init_check(check: &str) -> HealthCheck {
     HealthCheck::clone(&plan.checks[usize::from(service.check.unwrap().0)])
 }
 
-/// Simulates `nodes` healthy nodes until their probe timeouts have adapted to the path.
-fn start_simulation(check: &HealthCheck, nodes: u32, rtt_ms: u64, loss: f64) -> ProbeSimulation {
+fn lossy_path(check: &HealthCheck, rtt_ms: u64, loss: f64) -> SimPath {
     let response_segments = match &check.kind {
         CheckKind::Tcp => TCP_SEGMENTS,
         CheckKind::Http(_) => HTTP_SEGMENTS,
@@ -71,8 +70,12 @@ fn start_simulation(check: &HealthCheck, nodes: u32, rtt_ms: u64, loss: f64) -> 
         other => panic!("`{}` checks are not simulated", other.as_str()),
     };
     let rtt = Duration::from_millis(rtt_ms);
-    let path = SimPath { loss: LossModel::Uniform(loss), rtt, jitter: 0.2, response_segments };
-    let mut sim = ProbeSimulation::new(nodes, check.clone(), path, 1);
+    SimPath { loss: LossModel::Uniform(loss), rtt, jitter: 0.2, response_segments }
+}
+
+/// Simulates `nodes` healthy nodes until their probe timeouts have adapted to the path.
+fn start_simulation(check: &HealthCheck, nodes: u32, rtt_ms: u64, loss: f64) -> ProbeSimulation {
+    let mut sim = ProbeSimulation::new(nodes, check.clone(), lossy_path(check, rtt_ms, loss), 1);
     // This is also enough for a node to recover if its very first probe was lost.
     sim.run_for(Duration::from_secs(40));
     sim
@@ -114,16 +117,44 @@ fn timeout_without_room_for_a_retransmission_removes_a_distant_node() {
 }
 
 #[test]
-fn busy_node_that_responds_in_one_second_stays_up() {
-    for kind in ["http", "https", "rtmp"] {
-        let check = init_check(kind);
-        for rtt_ms in [1, 100, 300] {
-            let mut sim = start_simulation(&check, 4, rtt_ms, 0.0);
-            sim.response_delay = Duration::from_secs(1);
-            sim.run_for(Duration::from_secs(60));
-            assert_eq!(sim.removal_count, 0, "{kind} at {rtt_ms} ms");
-        }
+fn heavy_packet_loss_on_a_long_path_is_not_taken_for_hung_workers() {
+    for loss in [0.03, 0.04] {
+        let mut sim = start_simulation(&init_check("https"), 10, 326, 0.0);
+        sim.set_path(lossy_path(&init_check("https"), 326, loss));
+        sim.run_for(Duration::from_secs(3600));
+        // Five probes in a row are lost now and then, which removes a node for a few seconds.
+        assert_eq!(sim.removal_count, sim.failures.len() as u64, "{loss}");
+        assert!(sim.removal_count <= 10, "{loss}: {}", sim.removal_count);
     }
+}
+
+#[test]
+fn busy_node_that_responds_within_the_timeout_stays_up() {
+    let delays = [
+        ("http", 1, 2100),
+        ("https", 1, 1300),
+        ("rtmp", 1, 2000),
+        ("https", 100, 1800),
+        ("https", 300, 1000),
+    ];
+    for (kind, rtt_ms, delay_ms) in delays {
+        let mut sim = start_simulation(&init_check(kind), 4, rtt_ms, 0.0);
+        sim.response_delay = Duration::from_millis(delay_ms);
+        sim.run_for(Duration::from_secs(60));
+        assert_eq!(sim.removal_count, 0, "{kind} at {rtt_ms} ms");
+    }
+}
+
+#[test]
+fn longer_timeout_keeps_a_slower_node_and_does_not_delay_the_removal_of_an_unreachable_one() {
+    let check = HealthCheck { timeout: Duration::from_secs(10), ..init_check("http") };
+    let mut sim = start_simulation(&check, 4, 1, 0.0);
+    sim.kill(0, FailureMode::Silent);
+    sim.run_for(TTL);
+    sim.response_delay = Duration::from_secs(9);
+    sim.run_for(Duration::from_secs(60));
+    assert_eq!(sim.removal_count, 1);
+    assert!(sim.detection_time(0).unwrap() <= Duration::from_millis(2100));
 }
 
 /// Fails all nodes within one interval, and asserts that each is removed from rotation within the TTL.

@@ -380,7 +380,7 @@ impl SimServer {
                 if !is_failure || result == &failed {
                     let allowed = Duration::from_secs(1);
                     tracker.record_regular_probe(
-                        RegularProbe { started, ended, timeout: allowed, result },
+                        RegularProbe { started, ended, timeout: allowed, typical_duration: None, result },
                         &spec.check,
                     );
                 }

@@ -39,7 +39,7 @@ pub struct HealthCheck {
     /// [`PUBLISH_INTERVAL`].
     pub interval: Duration,
     /// The maximum timeout of a probe; 50 ms ..= 60 s, default 2.5 s, or [`PUBLISH_TIMEOUT`]. A target that
-    /// usually responds quickly gets a shorter one
+    /// usually responds quickly gets less time to connect
     /// ([`AdaptiveTimeout`](super::adaptive_timeout::AdaptiveTimeout)).
     pub timeout: Duration,
     /// The number of consecutive failures that mark a target down; 1..=100, default 5.
@@ -73,18 +73,15 @@ impl HealthCheck {
         }
     }
 
-    /// Returns the total timeout of a health probe that connected within `base_timeout`. For protocols that
-    /// then send a request, such as HTTP, this is 1.6 times `base_timeout`, capped at the check's timeout.
-    ///
-    /// The extra time keeps busy nodes up during a traffic spike: if they went down, their clients would
-    /// overload the next nodes. With a larger factor, a hung process would stay in DNS responses for over 3
-    /// s.
+    /// Returns the total timeout of a probe that connected within `base_timeout`. A node that accepts a
+    /// connection gets the check's full timeout, because removing a busy node would overload the next ones.
     pub fn extended_timeout(&self, base_timeout: Duration) -> Duration {
-        if self.kind.is_session_based() {
-            (base_timeout * 8 / 5).min(self.timeout).max(base_timeout)
-        } else {
-            base_timeout
-        }
+        let continues_after_connecting = match &self.kind {
+            CheckKind::Tcp => false,
+            CheckKind::Srt(srt) => srt.publish.is_some() || srt.streamid.is_some(),
+            kind => kind.uses_tcp(),
+        };
+        if continues_after_connecting { self.timeout.max(base_timeout) } else { base_timeout }
     }
 
     /// Returns the maximum number of concurrent probes of one address. It is at least `fall`, the number of

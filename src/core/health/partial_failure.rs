@@ -9,6 +9,9 @@
 //!
 //! Consecutive failures count as one, so a service that restarts once has one failure. Re-probes are not
 //! counted, since their number grows with a node's failures.
+//!
+//! A timeout after connecting is either a hung worker, which is an error, or repeated packet loss. Loss delays
+//! many more probes than it fails, whereas a hung worker delays none, so delayed probes excuse timeouts.
 
 use std::time::{Duration, Instant};
 
@@ -28,6 +31,10 @@ const MOSTLY_FAILING_THRESHOLD: u32 = 10;
 /// A target is healthy again after this many consecutive regular probes without an error. A lost probe resets
 /// the count only if [`ERROR_THRESHOLD`] of the last [`WINDOW_LEN`] failed.
 const RECOVERY_STREAK: u32 = 60;
+/// How many timeouts each delayed probe among the last 64 excuses.
+const TIMEOUTS_PER_DELAY: u32 = 2;
+/// The shortest delay that a retransmission causes, which is Linux's minimum retransmission timeout.
+const MIN_RETRANSMISSION_DELAY: Duration = Duration::from_millis(200);
 /// A partial failure that began within this time before this server became isolated may not be the target's
 /// fault.
 const ISOLATION_LOOKBACK: Duration = Duration::from_secs(60);
@@ -39,6 +46,10 @@ pub(crate) struct PartialFailureTracker {
     failure_bits: u32,
     /// One bit per recent regular probe, newest in bit 0: set if the probe failed with an error.
     error_bits: u32,
+    /// The same for probes that timed out after connecting.
+    timeout_bits: u32,
+    /// The same, over a longer window, for probes that could not connect or that succeeded late.
+    delay_bits: u64,
     /// How many regular probes `failure_bits` and `error_bits` cover, at most [`WINDOW_LEN`].
     sample_count: u32,
     /// When the probe of the last counted failure started.
@@ -67,16 +78,48 @@ pub struct RegularProbe<'p> {
     pub ended: Instant,
     /// The time that the probe had to connect or, if it is connectionless, to get a response.
     pub timeout: Duration,
+    /// The target's typical probe duration, if it is known.
+    pub typical_duration: Option<Duration>,
     /// The probe's result.
     pub result: &'p ProbeResult,
 }
 
+/// What a regular probe shows about its target and the network path.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum ProbeOutcome {
+    OnTime,
+    /// It succeeded, but took long enough to include a retransmission.
+    Delayed,
+    /// It got no response at all.
+    Lost,
+    /// It connected, and then got no response.
+    TimedOut,
+    /// It got a wrong response, or was refused.
+    Error,
+}
+
 impl RegularProbe<'_> {
-    /// Returns whether the probe got no response at all, which may be caused by the network path. A server
-    /// that is silent after accepting a connection is hung instead.
-    fn is_lost(&self, cause: &FailureCause, check: &HealthCheck) -> bool {
-        let timed_out = self.ended.saturating_duration_since(self.started) >= self.timeout;
-        timed_out && (cause.layer == "connect" || !check.kind.is_session_based())
+    fn classify(&self, check: &HealthCheck) -> ProbeOutcome {
+        let elapsed = self.ended.saturating_duration_since(self.started);
+        let is_delayed = |latency: Duration| {
+            self.typical_duration
+                .is_some_and(|typical| latency >= typical + MIN_RETRANSMISSION_DELAY.max(typical / 4))
+        };
+        match self.result {
+            ProbeResult::Succeeded(latency) if is_delayed(*latency) => ProbeOutcome::Delayed,
+            ProbeResult::Failed(cause) if cause.layer == "connect" || !check.kind.is_session_based() => {
+                if elapsed >= self.timeout {
+                    ProbeOutcome::Lost
+                } else {
+                    ProbeOutcome::Error
+                }
+            }
+            ProbeResult::Failed(_) if elapsed >= check.extended_timeout(self.timeout) => {
+                ProbeOutcome::TimedOut
+            }
+            ProbeResult::Failed(_) => ProbeOutcome::Error,
+            _ => ProbeOutcome::OnTime,
+        }
     }
 }
 
@@ -122,30 +165,41 @@ impl PartialFailureTracker {
         last_success: Option<Instant>,
         check: &HealthCheck,
     ) {
-        let (cause, is_error) = match probe.result {
-            ProbeResult::Succeeded(_) | ProbeResult::SucceededUntimed => (None, false),
+        let cause = match probe.result {
+            ProbeResult::Succeeded(_) | ProbeResult::SucceededUntimed => None,
             ProbeResult::Failed(cause) if cause.layer == DRILL_LAYER => return,
             // Without a success in between, this failure is part of the previous one.
             ProbeResult::Failed(_) if last_success.is_none() || last_success <= self.last_failure_start => {
                 return;
             }
-            ProbeResult::Failed(cause) => (Some(cause), !probe.is_lost(cause, check)),
+            ProbeResult::Failed(cause) => Some(cause),
             ProbeResult::Late | ProbeResult::Local(_) | ProbeResult::Unsent(_) | ProbeResult::Interrupted => {
                 return;
             }
         };
         let push_bit = |bits: u32, bit: bool| (bits << 1 | u32::from(bit)) & ((1 << WINDOW_LEN) - 1);
-        (self.failure_bits, self.error_bits) =
-            (push_bit(self.failure_bits, cause.is_some()), push_bit(self.error_bits, is_error));
+        let outcome = probe.classify(check);
+        self.failure_bits = push_bit(self.failure_bits, cause.is_some());
+        self.error_bits = push_bit(self.error_bits, outcome == ProbeOutcome::Error);
+        self.timeout_bits = push_bit(self.timeout_bits, outcome == ProbeOutcome::TimedOut);
+        let is_delayed = matches!(outcome, ProbeOutcome::Lost | ProbeOutcome::Delayed);
+        self.delay_bits = self.delay_bits << 1 | u64::from(is_delayed);
         self.sample_count = (self.sample_count + 1).min(WINDOW_LEN);
         self.clean_streak = self.clean_streak.saturating_add(1);
         if let Some(cause) = cause {
             (self.last_failure_start, self.last_cause) = (Some(probe.started), Some(cause.clone()));
             // Occasional packet loss on the path does not keep a target out of rotation.
+            let is_error =
+                outcome == ProbeOutcome::Error || outcome == ProbeOutcome::TimedOut && self.hung_count() > 0;
             if is_error || self.failure_bits.count_ones() >= ERROR_THRESHOLD {
                 self.clean_streak = 0;
             }
         }
+    }
+
+    /// Returns the number of recent timeouts that packet loss does not explain.
+    fn hung_count(&self) -> u32 {
+        self.timeout_bits.count_ones().saturating_sub(TIMEOUTS_PER_DELAY * self.delay_bits.count_ones())
     }
 
     /// Updates whether the probed address is partially failing (too many of its recent probes failed between
@@ -156,7 +210,7 @@ impl PartialFailureTracker {
         match self.since {
             // `hold_down = "0s"` means that the operator wants each node back as soon as it responds.
             None if hold_down.initial.is_zero() => {}
-            None if self.error_bits.count_ones() >= ERROR_THRESHOLD
+            None if self.error_bits.count_ones() + self.hung_count() >= ERROR_THRESHOLD
                 || self.failure_bits.count_ones() >= FAILURE_THRESHOLD =>
             {
                 let is_flap = self.recovered_at.is_some_and(|time| elapsed(time) < hold_down.max);

@@ -12,7 +12,7 @@
 //! | `down`                 | on schedule, one at a time                                | –          | `timeout`    |
 //!
 //! Before its first success, a target has no typical duration ([`AdaptiveTimeout`]), so its probes fail after
-//! `timeout`.
+//! `timeout`. So does a probe that has connected, and a command.
 //!
 //! A success supersedes the probes that started before it, since their results would be older. Such re-probes
 //! are canceled. A regular probe keeps running, since the
@@ -22,7 +22,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::adaptive_timeout::AdaptiveTimeout;
-use super::check::{HealthCheck, MAX_IN_FLIGHT};
+use super::check::{CheckKind, HealthCheck, MAX_IN_FLIGHT};
 use super::detection_bound::REPROBE_INTERVAL;
 use super::partial_failure::RegularProbe;
 use super::reprobe_budget::ReprobeBudget;
@@ -245,8 +245,9 @@ impl ProbeTimer {
     fn record_if_regular(&mut self, completed: &InFlightProbe, result: &ProbeResult, now: Instant) {
         if completed.is_regular {
             let InFlightProbe { started, timeout, .. } = *completed;
-            self.tracker
-                .record_regular_probe(RegularProbe { started, ended: now, timeout, result }, &self.check);
+            let typical_duration = self.adaptive_timeout.typical_duration();
+            let probe = RegularProbe { started, ended: now, timeout, typical_duration, result };
+            self.tracker.record_regular_probe(probe, &self.check);
         }
     }
 
@@ -426,6 +427,8 @@ impl ProbeTimer {
     fn probe_timeout(&self) -> Duration {
         match self.tracker.raw_verdict().verdict {
             Verdict::Down => self.check.timeout,
+            // A command does not reveal whether it is waiting for an unreachable node or a busy one.
+            _ if matches!(self.check.kind, CheckKind::Exec(_)) => self.check.timeout,
             _ => self.adaptive_timeout.probe_timeout(self.check.timeout),
         }
     }

@@ -141,6 +141,7 @@ pub(super) async fn probe_srt(probe: &ProbeContext<'_>, check: &SrtCheck) -> Res
         (None, Some(streamid)) => streamid.clone(),
         (None, None) => return Ok(()),
     };
+    deadline.mark_connected();
 
     let key = secrets
         .passphrase

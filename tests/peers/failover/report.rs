@@ -11,6 +11,8 @@ use super::nodes::FailureMode;
 /// The removal goals for nearby targets (benches/README.md): for a refused connection, and for a timeout.
 const REFUSED_GOAL: Duration = Duration::from_secs(2);
 const TIMEOUT_GOAL: Duration = Duration::from_secs(3);
+/// A frozen node accepts connections, so its probes get the full timeout.
+const FROZEN_GOAL: Duration = Duration::from_secs(5);
 /// The tolerance in addition to machine stalls. The failure time is taken before the command that causes it
 /// runs (tens of milliseconds, more for a firewall), and the timers of tokio and the prober add up (1 ms plus
 /// one scheduler pass, five times in a row).
@@ -41,7 +43,8 @@ impl RemovalMeasurement {
     fn removal_goal(&self) -> Duration {
         match self.failure {
             FailureMode::Killed => REFUSED_GOAL,
-            FailureMode::Frozen | FailureMode::Dropped | FailureMode::Unplugged => TIMEOUT_GOAL,
+            FailureMode::Frozen => FROZEN_GOAL,
+            FailureMode::Dropped | FailureMode::Unplugged => TIMEOUT_GOAL,
         }
     }
 
