@@ -83,7 +83,7 @@
 //!
 //! - No input from the network causes a panic, an unbounded allocation or an unbounded loop.
 //! - Whether a name exists never depends on the client (RFC 7871 §7.4), and the ECS scope never depends on
-//!   health. Health empties an answer only if one address family is down while the other works.
+//!   health. Health empties an answer only if IPv6 is down while IPv4 works.
 //! - Responses never contain a third party's addresses: a service that may use a CDN is a CNAME for every
 //!   client and record type.
 //!

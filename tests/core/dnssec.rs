@@ -488,5 +488,13 @@ fn a_family_that_is_down_gets_a_signed_short_lived_proof_without_its_type() {
             let soa = records.iter().find(|record| record.rtype == rtype::SOA);
             assert_eq!(soa.map(|soa| soa.ttl_secs), Some(5), "{dnssec}: {name}");
         }
+        // A resolver may deny AAAA with the records that it cached from any other negative answer (RFC 8198).
+        for (name, qtype) in [("play.", "TXT"), ("missing.", "A")] {
+            let query = dnssec_query(name, qtype);
+            let answer = send_query(&snapshot, &mut signing_worker(), &query, START_SECS).unwrap();
+            let records = parse_records(&answer);
+            let ttls = records.iter().filter(|record| record.rtype != 41).map(|record| record.ttl_secs);
+            assert_eq!(ttls.max(), Some(5), "{dnssec}: {name}");
+        }
     }
 }

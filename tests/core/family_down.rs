@@ -124,7 +124,8 @@ fn ipv4_fails_open_while_the_health_of_ipv6_is_only_assumed() {
 
 #[test]
 fn status_and_explain_report_that_only_one_family_works() {
-    for (family, impact) in [(IpFamily::V6, ViewerImpact::Ipv4Only), (IpFamily::V4, ViewerImpact::Ipv6Only)] {
+    for (family, impact) in [(IpFamily::V6, ViewerImpact::Ipv4Only), (IpFamily::V4, ViewerImpact::DownNodes)]
+    {
         let mut sim = healthy_server("");
         let targets = node_targets(&sim, family);
         fail_targets(&mut sim, &targets, &FailureCause::refused("connect"));
@@ -142,7 +143,8 @@ fn status_and_explain_report_that_only_one_family_works() {
             sim.now,
             &ExplainContext::default(),
         );
-        assert_eq!((explanation.cluster, explanation.reason, explanation.ttl_s), (None, "nodata", 5));
+        let reason = if family == IpFamily::V4 { "serve-all" } else { "nodata" };
+        assert_eq!((explanation.reason, explanation.ttl_s), (reason, 5));
     }
 }
 

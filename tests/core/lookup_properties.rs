@@ -482,7 +482,7 @@ proptest! {
         let loaded = naive.0.iter().map(|zone| {
             let steered = zone.steered.iter();
             let steered = steered.map(|(owner, route)| steered_name(owner, *route));
-            ZoneRecords { records: zone.records.clone(), steered: steered.collect(), uses_managed_serial: false, denial_method: None, dynamic: None }
+            ZoneRecords { records: zone.records.clone(), max_negative_ttl_secs: None, steered: steered.collect(), uses_managed_serial: false, denial_method: None, dynamic: None }
         });
         let zones = CompiledZones::new(loaded.collect(), AdditionalRecords::Addresses).unwrap();
         for name in all_query_names() {

@@ -124,15 +124,22 @@ def main(steerdns: str, denial: str, home: Path, cleanup: contextlib.ExitStack) 
     wait_until("the resolver is up", lambda: len(run(home / "glibc", NAMES[0]).splitlines()) == 2)
     wait_until("both families resolve", lambda: resolves_to(IPV4, IPV6))
 
-    for failed, healthy in ((IPV6, IPV4), (IPV4, IPV6)):
-        nodes[failed].shutdown(socket.SHUT_RDWR)
-        wait_until(f"only {healthy} resolves", lambda healthy=healthy: resolves_to(healthy))
-        wait_until(f"secondaries get only {healthy}", lambda healthy=healthy: secondaries_get(healthy))
-        if denial != "unsigned":
-            answer = run("dig", "@127.0.0.1", "+dnssec", NAMES[0], "AAAA" if failed == IPV6 else "A")
-            assert "status: NOERROR" in answer and " ad;" in answer, answer
-        nodes[failed] = listen(failed)
-        wait_until(f"{failed} resolves again", lambda: resolves_to(IPV4, IPV6))
+    # Browsers send this query, and Unbound reuses the SOA record of its negative answer.
+    run("dig", "@127.0.0.1", NAMES[0], "HTTPS")
+    nodes[IPV6].shutdown(socket.SHUT_RDWR)
+    wait_until("only IPv4 resolves", lambda: resolves_to(IPV4))
+    wait_until("secondaries get only IPv4", lambda: secondaries_get(IPV4))
+    answer = run("dig", "@127.0.0.1", "+dnssec", NAMES[0], "AAAA")
+    assert "status: NOERROR" in answer and (denial == "unsigned" or " ad;" in answer), answer
+    assert all(int(line.split()[1]) <= 5 for line in answer.splitlines() if line and not line.startswith(";")), answer
+    nodes[IPV6] = listen(IPV6)
+    wait_until("IPv6 resolves again", lambda: resolves_to(IPV4, IPV6))
+
+    nodes[IPV4].shutdown(socket.SHUT_RDWR)
+    wait_until("A follows `all_down`", lambda: "SERVFAIL" in run("dig", "@127.0.0.2", NAMES[0], "A"))
+    assert run("dig", "@127.0.0.2", "+short", NAMES[0], "AAAA").split() == [IPV6]
+    nodes[IPV4] = listen(IPV4)
+    wait_until("IPv4 is up again", lambda: run("dig", "@127.0.0.2", "+short", NAMES[0], "A").split() == [IPV4])
 
     run("nft", "add table ip6 uplink; add chain ip6 uplink input { type filter hook input priority 0; policy drop; }")
     wait_until("the nameserver suspects its own network", lambda: "VantageInDoubt" in status())

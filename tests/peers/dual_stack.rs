@@ -12,7 +12,7 @@ const SCENARIO: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/peers/dual_st
 const UNSHARE_ARGS: [&str; 3] = ["--map-root-user", "--mount", "--net"];
 
 #[test]
-fn musl_and_glibc_resolve_a_service_while_either_family_is_down() {
+fn musl_and_glibc_resolve_a_service_while_ipv6_is_down() {
     if !are_installed(&[
         "/usr/sbin/unbound",
         "/usr/bin/musl-gcc",

@@ -72,13 +72,13 @@ impl<'q> ResponseSigner<'q> {
         for (zone, link) in std::mem::take(&mut sections.proofs) {
             let Some(signed_zone) = self.signed_zone(zone) else { continue };
             let mut proof = signed_zone.denial.record(link);
-            if let Some(soa) = authority.first().filter(|_| body.is_family_down() && zone == body.zone) {
+            if body.is_family_down() && zone == body.zone {
                 let source =
                     signed_zone.denial.find_wildcard_source(&final_name).map(|(wildcard, _)| wildcard);
                 if signed_zone.denial.find_matching(source.as_ref().unwrap_or(&final_name).as_wire())
                     == Some(link)
                 {
-                    proof = Record { ttl_secs: soa.ttl_secs, ..remove_type(proof, self.query.qtype) };
+                    proof = remove_type(proof, self.query.qtype);
                 }
             }
             let rrsigs = self.sign_rrset(signed_zone, std::slice::from_ref(&proof), None)?;

@@ -45,9 +45,10 @@ impl ResponseSigner<'_> {
         };
         let has_records = entry.is_some_and(|entry| entry.has_records()) || name == *zone.origin();
         let mut sections = ResponseSections::default();
-        let family_down_ttl_secs = body.is_family_down().then(|| rrset[0].ttl_secs);
-        let source_nsec = family_down_ttl_secs
-            .and_then(|_| zone.nsec_record(source.as_wire(), signed_zone.denial.ttl_secs));
+        let family_down_nsec = body
+            .is_family_down()
+            .then(|| zone.nsec_record(source.as_wire(), signed_zone.denial.ttl_secs))
+            .flatten();
         // RFC 4035 §3.1.3.3, RFC 5155 §7.2.6: a wildcard response must prove that the name itself does not
         // exist.
         let mut names_to_prove: Vec<&[u8]> =
@@ -79,10 +80,7 @@ impl ResponseSigner<'_> {
             .filter(|_| self.is_dnssec_ok())
             .filter_map(|name| zone.nsec_record(name, signed_zone.denial.ttl_secs))
         {
-            let nsec = match family_down_ttl_secs.filter(|_| source_nsec.as_ref() == Some(&nsec)) {
-                Some(ttl_secs) => Record { ttl_secs, ..remove_type(nsec, qtype) },
-                None => nsec,
-            };
+            let nsec = if family_down_nsec.as_ref() == Some(&nsec) { remove_type(nsec, qtype) } else { nsec };
             if !sections.authority.contains(&nsec) {
                 let (owner, ttl_secs) = (nsec.owner.clone(), nsec.ttl_secs);
                 sections.authority.extend(self.append_rrsigs(signed_zone, vec![nsec], &owner, ttl_secs)?);

@@ -26,13 +26,12 @@ pub(super) fn answer_outage(
     route: &ServiceRoute,
     cause: NoClusterReason,
 ) -> ResponseBody {
-    let soa = snapshot.plan.served_zones[route.zone as usize].soa.as_ref();
-    let (NoClusterReason::FamilyDown, Some(soa)) = (cause, soa) else {
+    let zone = &snapshot.plan.served_zones[route.zone as usize];
+    let (NoClusterReason::FamilyDown, Some(soa)) = (cause, &zone.soa) else {
         return ResponseBody { zone: route.zone, ..all_down_response(query) };
     };
     let header = ResponseHeader::new(rcode::NOERROR).with_authoritative();
-    let (serial, ttl_secs) = (snapshot.serial(route.zone), snapshot.plan.family_down_ttl_secs(route));
-    let body = match write_soa(&mut out, soa, serial, ttl_secs) {
+    let body = match write_soa(&mut out, soa, snapshot.serial(route.zone), zone.negative_ttl_secs) {
         Some(()) => ResponseBody::new_unsteered(out.offset, header.with_counts(cursor.answer_count, 1, 0)),
         None => ResponseBody::new_unsteered(query.question_end, header.with_truncated()),
     };

@@ -189,8 +189,9 @@ pub struct ChoiceKey {
     all_down: AllDownAction,
 }
 
-/// The longest negative TTL for an address family that is down, in seconds. It bounds how long clients miss a
-/// recovery.
+/// The longest negative TTL in a zone with dual-stack services, in seconds. It bounds how long clients miss
+/// the recovery of an address family. It must apply to all negative answers, because resolvers such as Unbound
+/// share one cached SOA record among them, and reuse cached NSEC records (RFC 9077).
 const FAMILY_DOWN_TTL_SECS: u32 = 5;
 
 /// What a route decides.
@@ -303,15 +304,6 @@ impl Plan {
         let inputs = |route: &ServiceRoute| (route.map, route.kind);
         let other_family = route.other_family.map(|id| inputs(self.route(id)));
         ChoiceKey { this_family: inputs(route), other_family, all_down: route.all_down }
-    }
-
-    /// Returns the negative TTL for the NODATA response that a service gives while it is down in only one
-    /// address family, that of `route`. It is the lowest of `FAMILY_DOWN_TTL_SECS`, the service's TTL and the
-    /// zone's negative TTL.
-    pub(crate) fn family_down_ttl_secs(&self, route: &ServiceRoute) -> u32 {
-        let soa = self.served_zones[route.zone as usize].soa.as_ref();
-        let zone_ttl_secs = soa.map_or(0, |soa| negative_ttl_secs(soa.ttl_secs, &soa.rdata));
-        FAMILY_DOWN_TTL_SECS.min(route.ttl_secs).min(zone_ttl_secs)
     }
 
     /// Returns the definition of an answer that is computed per query instead of precompiled, such as HTTPS
@@ -454,7 +446,13 @@ impl Plan {
             }
             apexes.insert(zone.origin.clone(), zone_index);
             let is_transferable = !zone.secondaries.grants.is_empty();
+            let negative_ttl_secs = layout.routes[first_route..]
+                .iter()
+                .filter(|route| route.other_family.is_some())
+                .map(|route| route.ttl_secs.min(FAMILY_DOWN_TTL_SECS))
+                .fold(soa.map_or(0, |soa| negative_ttl_secs(soa.ttl_secs, &soa.rdata)), u32::min);
             served.push(ServedZone {
+                negative_ttl_secs,
                 initial_serial: None,
                 origin: zone.origin,
                 serial,
@@ -469,6 +467,7 @@ impl Plan {
                 dynamic_binding.is_some() || served.last().is_some_and(ServedZone::has_generated_serials);
             records.push(ZoneRecords {
                 records: zone.records,
+                max_negative_ttl_secs: Some(negative_ttl_secs),
                 steered,
                 uses_managed_serial: has_generated_serial,
                 denial_method,

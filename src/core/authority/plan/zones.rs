@@ -32,6 +32,8 @@ pub struct ServedZone {
     pub initial_serial: Option<u32>,
     /// The SOA record in the zone's file.
     pub soa: Option<Record>,
+    /// The TTL of negative answers. With dual-stack services, it is lower than the SOA record specifies.
+    pub negative_ttl_secs: u32,
     /// Who may transfer the zone, and who gets a NOTIFY.
     pub secondaries: SecondariesConfig,
     /// How the zone is signed; `None` if it is unsigned.

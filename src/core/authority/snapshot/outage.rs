@@ -2,14 +2,15 @@
 //!
 //! | the other family | response |
 //! | --- | --- |
-//! | works for this client | NODATA, so that the client uses that family |
+//! | is IPv4, and works for this client | NODATA, so that the client uses IPv4 |
+//! | is IPv6, and works for this client | what `all_down` specifies, or NODATA if overrides exclude all of IPv4 |
 //! | works, but this server may have lost its own connectivity in the queried family | the addresses, as if they were up |
 //! | is down too, was never reached, or does not exist | what the service's `all_down` specifies |
 
 use super::Snapshot;
 use super::view::ServiceView;
 use crate::authority::dynamic::nodes::NodeSet;
-use crate::authority::plan::ServiceRoute;
+use crate::authority::plan::{RouteRole, ServiceRoute};
 use crate::steering::choose::{
     ChoiceReason, ClusterChoice, NoClusterReason, PoolAvailability, PoolStatus, choose_last_resort,
 };
@@ -35,8 +36,7 @@ pub(super) struct OutageContext<'s, P> {
 
 impl<P: Fn(&ServiceRoute, ClusterId) -> PoolAvailability> OutageContext<'_, P> {
     /// Chooses the cluster for an A or AAAA response when none of the client's clusters is usable in the
-    /// queried address family. Normally fails with `FamilyDown` (NODATA) if the other family works, so that
-    /// the client uses that one; otherwise the service's `all_down` setting decides.
+    /// queried address family. See the table at the top of this module.
     #[cold]
     pub(super) fn choose_for_addresses(&self) -> Result<ClusterChoice, NoClusterReason> {
         let OutageContext { snapshot, route, .. } = *self;
@@ -53,9 +53,13 @@ impl<P: Fn(&ServiceRoute, ClusterId) -> PoolAvailability> OutageContext<'_, P> {
         }
         if policy_works || route.all_down.fallback_cluster().is_some_and(|id| self.works_in_other_family(id))
         {
-            let unverified =
-                if is_isolated { self.choose_last_resort(AllDownAction::ServeAll) } else { None };
-            return unverified.ok_or(NoClusterReason::FamilyDown);
+            return match self.choose_last_resort(AllDownAction::ServeAll) {
+                Some(unverified) if is_isolated => Ok(unverified),
+                // NODATA cannot help a client without IPv6, and the others prefer IPv6 anyway (RFC 8305). If
+                // only the probes are blocked, it would cut off most viewers.
+                Some(_) if route.family == IpFamily::V4 => last_resort_choice.ok_or(NoClusterReason::AllDown),
+                _ => Err(NoClusterReason::FamilyDown),
+            };
         }
         // If overrides exclude this whole family, SERVFAIL would also break clients that could try the other
         // one.
@@ -90,7 +94,9 @@ impl<P: Fn(&ServiceRoute, ClusterId) -> PoolAvailability> OutageContext<'_, P> {
     /// outage while the first clusters to recover wait for the others. Returns `None` if the normal cluster
     /// choice applies.
     pub(super) fn choice_during_recovery(&self) -> Option<ClusterChoice> {
-        let is_waiting = self.is_recovering(self.route) && !self.policy_works_in_other_family();
+        let always_fails_open = self.route.family == IpFamily::V4 && self.route.role != RouteRole::Alias;
+        let is_waiting =
+            self.is_recovering(self.route) && (always_fails_open || !self.policy_works_in_other_family());
         if is_waiting { self.choose_last_resort(self.route.all_down) } else { None }
     }
 

@@ -493,7 +493,7 @@ fn add_cnames(builder: &mut TemplateBuilder<'_>, links: &[CnameLink]) {
 fn add_negative_soa(builder: &mut TemplateBuilder<'_>, zone: &TreeZone, zone_index: u32) {
     builder.start_authority();
     builder.set_zone(zone_index);
-    builder.add_record(&zone.origin, rtype::SOA, zone.negative_ttl_secs(), &zone.soa);
+    builder.add_record(&zone.origin, rtype::SOA, zone.negative_ttl_secs, &zone.soa);
     if zone.uses_managed_serial {
         builder.mark_serial_for_patching();
     }

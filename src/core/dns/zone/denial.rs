@@ -204,7 +204,7 @@ impl DenialChain {
         let ttls = own_ttls.chain(ds_ttls).chain(zone.dynamic.map(|_| DYNAMIC_TTL_S_MAX));
         let max_ttl_secs = ttls.max().unwrap_or_default();
         let mut denial = DenialChain {
-            ttl_secs: zone.negative_ttl_secs(),
+            ttl_secs: zone.negative_ttl_secs,
             soa_ttl_secs: zone.soa_ttl_secs,
             max_ttl_secs,
             kind,

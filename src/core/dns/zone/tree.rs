@@ -3,7 +3,7 @@
 use hashbrown::HashMap;
 
 use super::denial::DenialMethod;
-use super::record::{Record, rtype};
+use super::record::{Record, negative_ttl_secs, rtype};
 use crate::dns::wire::name::Name;
 
 /// An index into the plan's routes. A route answers one service in one address family.
@@ -19,6 +19,8 @@ pub struct BindingId(pub u32);
 pub struct ZoneRecords {
     /// The zone's records. Configuration validation ensures exactly one SOA, at the apex.
     pub records: Vec<Record>,
+    /// A limit on the TTL of negative answers, in addition to those in the SOA record.
+    pub max_negative_ttl_secs: Option<u32>,
     /// The zone's steered names.
     pub steered: Vec<SteeredName>,
     /// Whether answers use the current zone version's serial instead of the zone file's.
@@ -83,19 +85,14 @@ pub(crate) struct TreeZone {
     pub soa: Box<[u8]>,
     /// The SOA record's own TTL.
     pub soa_ttl_secs: u32,
+    /// The TTL of negative answers.
+    pub negative_ttl_secs: u32,
     /// Whether answers use the current zone version's serial instead of the zone file's.
     pub uses_managed_serial: bool,
     /// The denial of existence method; `None` if the zone is unsigned.
     pub denial_method: Option<DenialMethod>,
     /// The binding that answers everything except the apex's own records; `None` if the zone is not dynamic.
     pub dynamic: Option<BindingId>,
-}
-
-impl TreeZone {
-    /// Returns the TTL of negative answers in this zone.
-    pub(crate) fn negative_ttl_secs(&self) -> u32 {
-        super::record::negative_ttl_secs(self.soa_ttl_secs, &self.soa)
-    }
 }
 
 /// A name that exists, possibly as an empty non-terminal (RFC 4592 §2.2.2).
@@ -185,6 +182,8 @@ impl NameTree {
                 origin: soa.owner.clone(),
                 soa: soa.rdata.clone(),
                 soa_ttl_secs: soa.ttl_secs,
+                negative_ttl_secs: negative_ttl_secs(soa.ttl_secs, &soa.rdata)
+                    .min(zone.max_negative_ttl_secs.unwrap_or(u32::MAX)),
                 uses_managed_serial: zone.uses_managed_serial,
                 denial_method: zone.denial_method,
                 dynamic: zone.dynamic,

@@ -36,7 +36,7 @@ pub(super) fn explain_ttl(
         Ok(choice) => choice,
         Err(NoClusterReason::AllDown) => return without_reduction(0, "no records to cache"),
         Err(NoClusterReason::FamilyDown) => {
-            let secs = snapshot.plan.family_down_ttl_secs(route);
+            let secs = snapshot.plan.served_zones[route.zone as usize].negative_ttl_secs;
             return without_reduction(secs, "a short TTL lets clients detect a recovery quickly");
         }
     };
