@@ -153,5 +153,6 @@ fn describe_cluster(pools: &ClusterPools, nodes: &[DisplayState]) -> Option<Stri
 /// Returns whether a cluster with the serving state `pools` has a recovered node that is still gradually
 /// regaining its traffic.
 pub(super) fn is_in_slow_start(pools: &ClusterPools) -> bool {
-    pools.pools.iter().any(|pool| pool.slots.iter().any(|slots| (1..SLOTS).contains(slots)))
+    pools.client_limit().is_some()
+        || pools.pools.iter().any(|pool| pool.slots.iter().any(|slots| (1..SLOTS).contains(slots)))
 }

@@ -86,6 +86,7 @@ impl LiveServer {
         let (simulation, _) = self.start_simulation(plan, &[]);
         self.state.targets.iter_mut().for_each(|target| target.recovered_ms_ago = None);
         self.state.failbacks.iter_mut().for_each(|failback| failback.released_ms_ago = None);
+        self.state.admissions.clear();
         simulation.snapshot.pools.iter().any(|pools| is_in_slow_start(pools))
     }
 

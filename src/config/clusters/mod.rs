@@ -80,6 +80,8 @@ pub struct RawCluster {
     /// The slow start duration: how long the cluster, or one of its nodes, takes to regain its full share of
     /// clients.
     pub slow_start: Duration,
+    /// See [`Cluster::has_admission_control`](steerdns_core::topology::cluster::Cluster).
+    pub has_admission_control: bool,
     /// How traffic fails back after an outage of the whole cluster.
     pub failback: FailbackMode,
     /// The override for all nodes without one of their own.
@@ -206,6 +208,7 @@ fn parse_cluster_table(
     let min_nodes =
         SpannedValue { value: table.take_integer("min_nodes", diagnostics), span: min_nodes_span };
     let slow_start = table.take_duration("ramp", diagnostics);
+    let has_admission_control = table.edition() >= Edition::V2 && !slow_start.is_zero();
     let failback = table.take_enum("failback", &FailbackMode::ALL, diagnostics);
     let static_override = table.take("override").and_then(|value| parse_override(&value, diagnostics));
     let start_index = diagnostics.len();
@@ -276,6 +279,7 @@ fn parse_cluster_table(
         check,
         min_nodes,
         slow_start,
+        has_admission_control,
         failback,
         static_override,
         nodes,

@@ -381,6 +381,7 @@ fn build_inventory(
             check: raw.check.as_ref().and_then(|check| key_index.resolve_check(check, diagnostics)),
             min_nodes: raw.min_nodes.value,
             slow_start: raw.slow_start,
+            has_admission_control: raw.has_admission_control,
             failback: raw.failback,
             static_override: raw.static_override.clone(),
             nodes: raw.nodes.iter().map(|node| node.node.clone()).collect(),

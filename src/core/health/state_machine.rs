@@ -22,6 +22,12 @@ use super::verdict::{
     Verdict,
 };
 
+/// A probe is slow if it takes this much longer than the fastest one since the target last came up.
+const SLOW_MARGIN: Duration = Duration::from_millis(250);
+/// A target is slow after this many slow probes in a row. Packet loss rarely causes that, because a faster
+/// re-probe supersedes a delayed probe.
+const SLOW_STREAK: u8 = 3;
+
 /// One target's verdict, and the counters that determine the next one.
 #[derive(Clone, Debug, PartialEq)]
 pub struct VerdictTracker {
@@ -57,6 +63,10 @@ pub struct VerdictTracker {
     last_result_at: Option<Instant>,
     /// The duration of the last successful probe.
     last_latency: Option<Duration>,
+    /// The shortest duration of a successful probe since the target last went down.
+    min_latency: Option<Duration>,
+    /// The number of consecutive successful probes that exceeded `min_latency` by [`SLOW_MARGIN`].
+    slow_streak: u8,
     /// When the last successful probe ended.
     last_success_at: Option<Instant>,
     /// When the first late or failed probe since the last success started.
@@ -112,6 +122,8 @@ impl VerdictTracker {
             is_unconfirmed: false,
             last_result_at: None,
             last_latency: None,
+            min_latency: None,
+            slow_streak: 0,
             last_success_at: None,
             first_failure_at: None,
         }
@@ -246,6 +258,12 @@ impl VerdictTracker {
         self.last_latency
     }
 
+    /// Returns whether the target has recovered, and now responds much more slowly than it did without
+    /// clients.
+    pub(crate) fn is_slow(&self) -> bool {
+        self.recovered_at.is_some() && self.slow_streak >= SLOW_STREAK
+    }
+
     /// Returns when the last successful or failed probe ended, if there was one.
     pub(crate) fn last_result_at(&self) -> Option<Instant> {
         self.last_result_at
@@ -329,6 +347,13 @@ impl VerdictTracker {
     ) -> Option<VerdictTransition> {
         let from = self.verdict();
         self.record_times(timed);
+        if let ProbeResult::Succeeded(latency) = timed.result
+            && check.kind.measures_path()
+        {
+            let fastest = *self.min_latency.insert(self.min_latency.map_or(latency, |min| min.min(latency)));
+            self.slow_streak =
+                if latency > fastest + SLOW_MARGIN { self.slow_streak.saturating_add(1) } else { 0 };
+        }
         match &timed.result {
             ProbeResult::Succeeded(_) | ProbeResult::SucceededUntimed => {
                 self.handle_success(timed.timestamp, check)
@@ -479,6 +504,9 @@ impl VerdictTracker {
             // Finishing booting starts a slow start like a recovery, but the next failure is the first one.
             self.is_flap_exempt = true;
             self.partial_failures = PartialFailureTracker::default();
+        }
+        if verdict == Verdict::Down {
+            (self.min_latency, self.slow_streak) = (None, 0);
         }
         self.is_down_after_up = verdict == Verdict::Down && self.raw.verdict != Verdict::Unknown;
         self.raw.verdict = verdict;

@@ -77,6 +77,8 @@ pub(crate) struct MemberVerdict {
     pub is_draining: bool,
     /// Whether the member is held down and fails most of its probes.
     pub is_mostly_failing: bool,
+    /// See [`VerdictTracker::is_slow`]. This is not part of the fleet's vote.
+    pub is_slow: bool,
     /// Whether the member is down because of a drill.
     pub is_drilled: bool,
     /// Bit n is set if the vantage points of region n see the opposite of `without_hold_down`. 0 without a
@@ -354,6 +356,7 @@ impl HealthTable {
                 recovered_at: composite_recovery_time(composite.min_up, layers()),
                 is_draining: layers().any(|layer| layer.is_draining),
                 is_mostly_failing: layers().any(|layer| layer.is_mostly_failing),
+                is_slow: layers().any(|layer| layer.is_slow),
                 is_drilled: layers().any(|layer| layer.is_drilled),
                 dissenting_regions: 0,
             };
@@ -386,7 +389,8 @@ impl HealthTable {
         let routing_state = |status: &TargetVerdict| {
             let tracker = &status.tracker;
             let raw = tracker.raw_verdict().verdict;
-            (status.effective, tracker.verdict(), raw, tracker.recovered_at(), tracker.is_unconfirmed())
+            let recovery = (tracker.recovered_at(), tracker.is_slow());
+            (status.effective, tracker.verdict(), raw, recovery, tracker.is_unconfirmed())
         };
         let display_state = |status: &TargetVerdict| {
             (status.tracker.dated_verdict().current_cause().cloned(), status.tracker.flap_state())
@@ -497,6 +501,7 @@ impl HealthTable {
             recovered_at,
             is_draining,
             is_mostly_failing,
+            is_slow: local.is_slow,
             is_drilled: false,
             dissenting_regions,
         };
@@ -642,6 +647,7 @@ impl HealthTableEntry {
             recovered_at,
             is_draining,
             is_mostly_failing,
+            is_slow: tracker.is_slow(),
             is_drilled,
             dissenting_regions: 0,
         }

@@ -88,6 +88,7 @@ impl TargetVerdict {
             && old.raw_verdict() == tracker.raw_verdict()
             && old.recovered_at() == tracker.recovered_at()
             && old.flap_state() == tracker.flap_state()
+            && old.is_slow() == tracker.is_slow()
             && old.is_unconfirmed() == tracker.is_unconfirmed()
     }
 

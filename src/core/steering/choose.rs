@@ -7,15 +7,28 @@ use crate::topology::cluster::ClusterId;
 /// check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PoolAvailability {
-    /// Bit n is set while the pool accepts slot n. A slow start clears some bits. No bit is set during an
+    /// Bit n is set while the pool accepts slot n. A slow start or a client limit clears some bits. No bit is set during an
     /// outage, while waiting for manual failback, or while the nodes fail most probes and other clusters have
     /// spare capacity.
     pub open_slots: u64,
     /// How usable the pool is.
     pub status: PoolStatus,
+    /// Whether the pool has a [client limit](super::admission).
+    pub is_limited: bool,
 }
 
 impl PoolAvailability {
+    /// A pool that is never chosen.
+    pub(crate) const WITHDRAWN: PoolAvailability =
+        PoolAvailability { open_slots: 0, status: PoolStatus::Withdrawn, is_limited: false };
+
+    /// Returns the share of its clients, 0 to 1, that the pool accepts if it is in rotation with a
+    /// [client limit](super::admission).
+    pub(crate) fn client_limit(self) -> Option<f64> {
+        (self.is_limited && self.open_slots != 0)
+            .then(|| f64::from(self.open_slots.count_ones()) / f64::from(u64::BITS))
+    }
+
     /// Returns whether this pool (a cluster's addresses in one family) is up and currently takes the clients
     /// in `slot`, one of 64 equal shares of the clients.
     #[inline]
@@ -187,7 +200,32 @@ fn choose_alternative(
             PoolStatus::Down | PoolStatus::Withdrawn => {}
         }
     }
+    if closed.is_some_and(|choice| availability(choice.cluster).is_limited) {
+        return divide_excess(list, slot, availability);
+    }
     closed.or(fully_closed).or(below_min).or(unknown).or(drained)
+}
+
+/// Chooses the cluster for a slot that none accepts, in proportion to the slots that each does accept. If one
+/// limited cluster got all of these clients, the clusters would overload each other in turn.
+#[cold]
+fn divide_excess(
+    list: &[ClusterId],
+    slot: u8,
+    availability: impl Fn(ClusterId) -> PoolAvailability,
+) -> Option<ClusterChoice> {
+    let weight = |cluster: &ClusterId| match availability(*cluster) {
+        PoolAvailability { status: PoolStatus::Up, open_slots, .. } => open_slots.count_ones(),
+        _ => 0,
+    };
+    // Slots open in bit-reversed order, so the closed ones are spread evenly over the slot numbers.
+    let position = list.iter().map(weight).sum::<u32>() * u32::from(slot & 63) / u64::BITS;
+    let mut sum = 0;
+    let cluster = *list.iter().find(|cluster| {
+        sum += weight(cluster);
+        sum > position
+    })?;
+    Some(ClusterChoice { cluster, reason: ChoiceReason::Closed })
 }
 
 /// Applies the `all_down` action after [`choose_cluster`] found every cluster in `list` down. `None` means
@@ -226,11 +264,16 @@ mod tests {
     use super::*;
 
     const LIST: [ClusterId; 3] = [ClusterId(4), ClusterId(0), ClusterId(2)];
-    const DOWN: PoolAvailability = PoolAvailability { open_slots: 0, status: PoolStatus::Down };
-    const WITHDRAWN: PoolAvailability = PoolAvailability { open_slots: 0, status: PoolStatus::Withdrawn };
-    const UNKNOWN: PoolAvailability = PoolAvailability { open_slots: u64::MAX, status: PoolStatus::Unknown };
-    const UP: PoolAvailability = PoolAvailability { open_slots: u64::MAX, status: PoolStatus::Up };
-    const CLOSED: PoolAvailability = PoolAvailability { open_slots: 0, status: PoolStatus::Up };
+    const DOWN: PoolAvailability =
+        PoolAvailability { open_slots: 0, status: PoolStatus::Down, is_limited: false };
+    const WITHDRAWN: PoolAvailability =
+        PoolAvailability { open_slots: 0, status: PoolStatus::Withdrawn, is_limited: false };
+    const UNKNOWN: PoolAvailability =
+        PoolAvailability { open_slots: u64::MAX, status: PoolStatus::Unknown, is_limited: false };
+    const UP: PoolAvailability =
+        PoolAvailability { open_slots: u64::MAX, status: PoolStatus::Up, is_limited: false };
+    const CLOSED: PoolAvailability =
+        PoolAvailability { open_slots: 0, status: PoolStatus::Up, is_limited: false };
 
     /// Returns a lookup for the pools of clusters 4, 0, 2 and 9, in this order.
     fn pool_lookup(pools: [PoolAvailability; 4]) -> impl Fn(ClusterId) -> PoolAvailability {
@@ -255,7 +298,7 @@ mod tests {
 
     #[test]
     fn only_closed_slots_move_to_the_next_cluster() {
-        let half = PoolAvailability { open_slots: 0xffff_ffff, status: PoolStatus::Up };
+        let half = PoolAvailability { open_slots: 0xffff_ffff, status: PoolStatus::Up, is_limited: false };
         assert_eq!(choose_from([half, UP, UP], 31), Some((4, ChoiceReason::First)));
         assert_eq!(choose_from([half, UP, UP], 32), Some((0, ChoiceReason::Next)));
     }
@@ -267,9 +310,18 @@ mod tests {
 
     #[test]
     fn partly_open_cluster_is_preferred_to_fully_closed_cluster() {
-        let half = PoolAvailability { open_slots: 0xffff_ffff, status: PoolStatus::Up };
+        let half = PoolAvailability { open_slots: 0xffff_ffff, status: PoolStatus::Up, is_limited: false };
         assert_eq!(choose_from([CLOSED, half, CLOSED], 40), Some((0, ChoiceReason::Closed)));
         assert_eq!(choose_from([CLOSED, UNKNOWN, CLOSED], 40), Some((4, ChoiceReason::Closed)));
+    }
+
+    #[test]
+    fn slots_that_no_cluster_accepts_are_divided_if_the_first_is_limited() {
+        let limited = |open_slots| PoolAvailability { open_slots, status: PoolStatus::Up, is_limited: true };
+        let chosen =
+            [3, 15, 16, 63].map(|slot| choose_from([limited(0b1), DOWN, limited(0b111)], slot).unwrap().0);
+        assert_eq!(chosen, [4, 4, 2, 2]);
+        assert_eq!(choose_from([limited(0b1), DOWN, DOWN], 63), Some((4, ChoiceReason::Closed)));
     }
 
     #[test]
@@ -300,7 +352,7 @@ mod tests {
     #[test]
     fn cluster_below_min_nodes_ranks_between_up_and_unknown() {
         const BELOW_MIN: PoolAvailability =
-            PoolAvailability { open_slots: 0, status: PoolStatus::BelowMinNodes };
+            PoolAvailability { open_slots: 0, status: PoolStatus::BelowMinNodes, is_limited: false };
         assert_eq!(choose_from([BELOW_MIN, DOWN, UP], 5), Some((2, ChoiceReason::Next)));
         assert_eq!(choose_from([BELOW_MIN, DOWN, CLOSED], 5), Some((2, ChoiceReason::Closed)));
         assert_eq!(choose_from([UNKNOWN, BELOW_MIN, BELOW_MIN], 5), Some((0, ChoiceReason::Short)));
@@ -321,7 +373,8 @@ mod tests {
             Some((0, ChoiceReason::ServeAll))
         );
         assert_eq!(last_resort([WITHDRAWN, WITHDRAWN, WITHDRAWN, DOWN], AllDownAction::ServeAll), None);
-        const DRAINED: PoolAvailability = PoolAvailability { open_slots: 0, status: PoolStatus::Drained };
+        const DRAINED: PoolAvailability =
+            PoolAvailability { open_slots: 0, status: PoolStatus::Drained, is_limited: false };
         assert_eq!(
             last_resort([DRAINED, DOWN, UP, DOWN], AllDownAction::ServeAll),
             Some((0, ChoiceReason::ServeAll))

@@ -16,6 +16,7 @@
 //! slots             address -> one of 64 slots, and one of 1000 buckets
 //! node_assignment   slot -> the nodes of a pool
 //! slow_start        how many slots a recovering cluster or node has regained
+//! admission         failures and slow responses of a recovered cluster -> a limit on its slots
 //! pool              health checks, overrides and slow starts of a pool's members -> its state for a service
 //! ttl_cap           suspect addresses, upcoming overrides and failing open -> a lower TTL
 //! client            the address to steer by: the query's client subnet, or else the resolver's address
@@ -29,6 +30,7 @@
 
 pub(crate) mod address_sets;
 pub(crate) mod address_weights;
+pub(crate) mod admission;
 pub mod balance;
 pub mod choose;
 pub mod client;

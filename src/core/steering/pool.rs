@@ -5,6 +5,7 @@
 
 use std::time::Instant;
 
+use super::admission::SlotBounds;
 use super::choose::{PoolAvailability, PoolStatus};
 use super::node_assignment::member_indices;
 use super::slots::SLOTS;
@@ -47,6 +48,8 @@ pub struct PoolHealth {
     pub(crate) upcoming: Vec<UpcomingOverrides>,
     /// The members in a slow start, as single-bit masks, each with the number of slots that it has regained.
     pub slow_starts: Vec<(u128, u8)>,
+    /// The bounds that admission control puts on the pool's slots.
+    pub(crate) bounds: SlotBounds,
     /// The suspect members, as single-bit masks, each with the time at which its verdict is due.
     pub suspects: Vec<(u128, Instant)>,
     /// The cluster's `min_nodes`.
@@ -64,6 +67,7 @@ pub(crate) struct PoolMemberHealth {
     overrides: [bool; 3],
     /// The number of slots that the member has regained, if it is in a slow start.
     slow_start_slots: Option<u8>,
+    bounds: SlotBounds,
     min_nodes: u16,
     failed_at: Option<Instant>,
 }
@@ -156,7 +160,13 @@ impl PoolHealth {
         // `min_nodes`, would be left, nodes in hold-down stay in rotation.
         let needed = self.count_nodes(admitted).div_ceil(2).max(min_nodes);
         let is_below_needed = self.count_nodes(without_draining(healthy)) < needed;
-        let working = if is_below_needed { healthy | results.held_down & admitted } else { healthy };
+        let held_down = match is_below_needed {
+            true => results.held_down,
+            // A client limit assumes all nodes, whose hold-downs end at different times.
+            false if self.bounds.is_limited => results.held_down & !results.mostly_failing,
+            false => 0,
+        };
+        let working = healthy | held_down & admitted;
         let accepting = without_draining(working);
         let up = if accepting == 0 { working } else { accepting };
         let drained = (results.up | results.held_down) & overrides.drained & selected
@@ -173,8 +183,13 @@ impl PoolHealth {
         };
         let mut state = PoolState {
             availability: PoolAvailability {
-                open_slots: if status == PoolStatus::Up { self.open_slots(up, min_nodes) } else { 0 },
+                open_slots: if status == PoolStatus::Up {
+                    self.open_slots(up, selected, min_nodes)
+                } else {
+                    0
+                },
                 status,
+                is_limited: self.bounds.is_limited,
             },
             // Nodes that an operator forces up get their clients back immediately.
             awaiting_failback: self.failed_at.filter(|_| status == PoolStatus::Up && up & forced == 0),
@@ -250,13 +265,13 @@ impl PoolHealth {
     }
 
     /// Returns the mask (bit n is address n) of the cluster's addresses that are not fully in service: not
-    /// up, draining, excluded by an override, or in slow start. All bits are set if the cluster failed and
+    /// up, draining, excluded by an override, or in slow start. All bits are set if the cluster has a client limit, or failed and
     /// requires manual failback. A service that uses none of these addresses is up for all clients.
     pub(crate) fn impaired_members(&self) -> u128 {
         let slow = self.slow_starts.iter().fold(0, |all, (bit, _)| all | bit);
         let serving =
             self.check_results.up & self.overrides.eligible_members() & !self.check_results.draining & !slow;
-        if self.failed_at.is_some() { u128::MAX } else { !serving }
+        if self.failed_at.is_some() || self.bounds.max < SLOTS { u128::MAX } else { !serving }
     }
 
     /// Returns all that is known about the cluster's address with index `member` that can affect a service's
@@ -269,6 +284,7 @@ impl PoolHealth {
             check_results,
             overrides,
             slow_starts,
+            bounds,
             min_nodes,
             failed_at,
             nodes: _,
@@ -292,6 +308,7 @@ impl PoolHealth {
             check_results: results.map(has_member),
             overrides: [overrides.eligible_members(), overrides.drained, overrides.forced_up].map(has_member),
             slow_start_slots: slow_starts.iter().find(|(bit, _)| has_member(*bit)).map(|(_, slots)| *slots),
+            bounds: *bounds,
             min_nodes: *min_nodes,
             failed_at: *failed_at,
         }
@@ -315,13 +332,26 @@ impl PoolHealth {
         }
     }
 
-    /// Returns which clients the cluster accepts while its recovered nodes gradually regain traffic (slow
-    /// start). Clients are hashed to 64 slots, and bit n of the result is slot n. A slot is accepted if at
-    /// least `min_nodes` nodes with an address in the mask `up` have regained it or never lost it.
-    fn open_slots(&self, up: u128, min_nodes: usize) -> u64 {
+    /// Returns the mask of the slots that the pool accepts for a service that uses the `selected` members, of
+    /// which `up` are in rotation.
+    fn open_slots(&self, up: u128, selected: u128, min_nodes: usize) -> u64 {
+        // The pool may have kept serving with other members while all of a dynamic name's members were down.
+        let uses_all_members = selected.trailing_ones() as usize >= self.nodes.len();
+        let min = if uses_all_members { self.bounds.min } else { 0 };
+        match self.regained_slot_count(up, min_nodes).max(min).min(self.bounds.max) {
+            SLOTS => u64::MAX,
+            count => (0..SLOTS)
+                .filter(|slot| SlowStart::is_slot_regained(*slot, count))
+                .fold(0, |open, slot| open | 1 << slot),
+        }
+    }
+
+    /// Counts the slots that at least `min_nodes` nodes with an address in `up` have regained in their slow
+    /// start, or never lost.
+    fn regained_slot_count(&self, up: u128, min_nodes: usize) -> u8 {
         let slow = || self.slow_starts.iter().filter(|(bit, _)| up & bit != 0);
         if slow().next().is_none() {
-            return u64::MAX;
+            return SLOTS;
         }
         let is_any_steady = slow().fold(up, |steady, (bit, _)| steady & !bit) != 0;
         let max_slots = slow().map(|(_, slots)| *slots).max().unwrap_or(INITIAL_SLOTS);
@@ -329,6 +359,6 @@ impl PoolHealth {
             (is_any_steady || SlowStart::is_slot_regained(*slot, max_slots))
                 && (min_nodes <= 1 || self.count_nodes(self.filter_by_slow_start(up, *slot)) >= min_nodes)
         };
-        (0..SLOTS).filter(is_open).fold(0, |open, slot| open | 1 << slot)
+        (0..SLOTS).filter(is_open).count() as u8
     }
 }

@@ -106,6 +106,8 @@ pub struct Cluster {
     /// Time that the cluster, and each of its nodes, takes to regain its full traffic share after an outage.
     /// At most 1 h. The default of 0 disables slow start.
     pub slow_start: Duration,
+    /// Whether the cluster gets fewer clients after it fails or slows down under them.
+    pub has_admission_control: bool,
     /// How clients return after an outage of the whole cluster.
     pub failback: FailbackMode,
     /// An override from the configuration. Applies to every node that has no override of its own.
@@ -379,6 +381,7 @@ impl Cluster {
             check,
             min_nodes: 1,
             slow_start,
+            has_admission_control: false,
             failback,
             static_override,
             nodes,

@@ -75,6 +75,7 @@ pub(crate) fn report_state_changes(changes: &StateChanges, stats: &ServerStats, 
     }
     changes.overrides.iter().for_each(|override_event| overrides::log_override_event(override_event, stats));
     changes.failbacks.iter().for_each(|failback_event| failback::log_failback(failback_event, stats));
+    changes.client_limits.iter().for_each(failback::log_client_limit);
     changes.memberships.iter().for_each(|membership_event| log_membership_event(membership_event, stats));
     for isolation in &changes.isolation {
         let IsolationEvent {

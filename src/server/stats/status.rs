@@ -123,6 +123,7 @@ impl ServerStats {
                 held_back_s: pools
                     .failback_pending_since()
                     .map(|since| now.saturating_duration_since(since).as_secs()),
+                client_limit: pools.client_limit(),
                 paths: balance
                     .and_then(|balance| balance.paths.get(index))
                     .map(|paths| IpFamily::ALL.into_iter().zip(*paths).map(path).collect()),

@@ -1,4 +1,4 @@
-//! Manual failback: persists its state, logs its events, and describes the effect of `clear` on clients.
+//! Failback: persists its state, logs its events, and describes the effect of `clear` on clients.
 #![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
 use std::path::Path;
@@ -11,7 +11,7 @@ use crate::state_writer::StateWriter;
 use crate::stats::ServerStats;
 use steerdns_config::text::duration;
 use steerdns_core::authority::publisher::Publisher;
-use steerdns_core::authority::publisher::changes::FailbackEvent;
+use steerdns_core::authority::publisher::changes::{ClientLimitEvent, FailbackEvent};
 use steerdns_core::health::overrides::{ClearScope, NodeSelector};
 use steerdns_io::admin::events::EventKind;
 use steerdns_io::state::{self, FAILBACKS_FILE};
@@ -68,4 +68,19 @@ pub(crate) fn log_failback(event: &FailbackEvent, stats: &ServerStats) {
     tracing::warn!(target: "steerdns::server::failback", %cluster, "{message}");
     let details = json!({ "cluster": &**cluster, "held_back": is_held_back });
     stats.events().publish(unix_now(), EventKind::Failback, &message, details);
+}
+
+/// Logs that a cluster's client limit was lowered or lifted.
+pub(crate) fn log_client_limit(ClientLimitEvent { cluster, share }: &ClientLimitEvent) {
+    match share {
+        Some(share) => tracing::warn!(
+            target: "steerdns::server::failback",
+            %cluster,
+            "cluster {cluster} failed or slowed down after taking on clients, and was limited to {:.0}% of them",
+            100.0 * share
+        ),
+        None => tracing::info!(
+            target: "steerdns::server::failback", %cluster, "the client limit of cluster {cluster} was lifted"
+        ),
+    }
 }

@@ -484,7 +484,9 @@ impl<'s> ImpactBaseline<'s> {
         };
         let has_opened =
             changed.iter().any(|id| views(*id).any(|[old, new]| new.open_slots & !old.open_slots != 0));
-        let affected: Vec<ClusterId> = match has_opened {
+        // Limited clusters divide the clients that none accepts, so any change can move those.
+        let has_limit = self.before.pools.iter().any(|pools| pools.client_limit().is_some());
+        let affected: Vec<ClusterId> = match has_opened || has_limit {
             true => plan.inventory.ids().collect(),
             false => changed.iter().copied().filter(|id| views(*id).any(|[old, new]| old != new)).collect(),
         };

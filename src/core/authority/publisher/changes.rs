@@ -25,6 +25,8 @@ pub struct StateChanges {
     /// Whether [`FailbackTracker::to_stored`](crate::health::failback::FailbackTracker::to_stored) has
     /// changed.
     pub failbacks_changed: bool,
+    /// Client limits that were set, lowered or lifted.
+    pub client_limits: Vec<ClientLimitEvent>,
     /// Starts and ends of this server's isolation.
     pub isolation: Vec<IsolationEvent>,
     /// Nodes that failed while the server was isolated and that leave rotation only now.
@@ -86,6 +88,15 @@ pub struct FailbackEvent {
     pub cluster: Arc<str>,
     /// Whether the cluster's clients wait for an operator. If not, they are returning.
     pub is_held_back: bool,
+}
+
+/// A change to a cluster's [client limit](crate::steering::admission).
+#[derive(Clone, Debug, PartialEq)]
+pub struct ClientLimitEvent {
+    /// The cluster's key.
+    pub cluster: Arc<str>,
+    /// The share of its clients that the cluster may get, 0 to 1. `None` if the limit was lifted.
+    pub share: Option<f64>,
 }
 
 /// A service group whose clusters all went down, or that recovered.

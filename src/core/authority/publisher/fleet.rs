@@ -198,6 +198,7 @@ impl Publisher {
                     health_table: health,
                     overrides,
                     failbacks,
+                    admissions: &self.admissions,
                     probe_shares: shares,
                     spare_capacity,
                     region,

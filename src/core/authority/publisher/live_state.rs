@@ -10,12 +10,14 @@ use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 
+use super::admission::AdmissionKey;
 use super::{Publisher, PublisherEvent};
 use crate::authority::plan::Plan;
 use crate::health::failback::{PoolName, StoredFailback};
 use crate::health::overrides::{NodeSelector, OverrideChange, RuntimeOverride};
 use crate::health::scheduler::IsolationLevel;
 use crate::health::state_table::transfer::{LiveTargetHealth, millis_between};
+use crate::steering::admission::{PoolAdmission, SlotBounds};
 use crate::topology::cluster::{IpFamily, OverrideKind};
 use crate::topology::membership::Memberships;
 
@@ -29,6 +31,8 @@ pub struct LiveState {
     pub overrides: Vec<LiveOverride>,
     /// The clusters with manual failback that have failed or were released.
     pub failbacks: Vec<LiveFailback>,
+    /// How many clients the clusters with admission control accept.
+    pub admissions: Vec<LiveAdmission>,
     /// The nodes of every cluster that has an inventory.
     pub inventories: Memberships,
     /// For IPv4 and IPv6, whether the server may have lost its own connectivity.
@@ -69,6 +73,24 @@ pub struct LiveFailback {
     pub released_ms_ago: Option<u64>,
 }
 
+/// The admission state of a cluster under one health check and address family.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct LiveAdmission {
+    /// The cluster's key.
+    pub cluster: Arc<str>,
+    /// The health check's key.
+    pub check: Arc<str>,
+    /// `ipv4` or `ipv6`.
+    pub family: String,
+    /// Whether this is the state for the services that require manual failback.
+    pub manual_failback: bool,
+    /// The number of slots that the cluster accepts.
+    pub slots: u8,
+    /// The client limit, in slots.
+    pub max_slots: u8,
+}
+
 /// The influences on a server's answers that [`LiveState`] does not capture. Predictions must mention them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -106,6 +128,19 @@ impl Publisher {
             failed_ms_ago: stored.failed_ago.map(to_millis),
             released_ms_ago: stored.cleared_ago.map(to_millis),
         });
+        let admissions = self.admissions.iter().flat_map(|(cluster, pools)| {
+            pools.iter().map(|(key, admission)| {
+                let SlotBounds { min, max, .. } = admission.bounds();
+                LiveAdmission {
+                    cluster: Arc::clone(cluster),
+                    check: Arc::clone(&key.check),
+                    family: key.family.label().into(),
+                    manual_failback: key.is_manual,
+                    slots: min,
+                    max_slots: max,
+                }
+            })
+        });
         // A cluster whose inventory has not responded yet needs an empty entry, or it would get placeholders.
         let mut inventories = self.memberships().clone();
         for cluster in self.plan.inventory.clusters.iter().filter(|cluster| cluster.discovery.is_some()) {
@@ -115,6 +150,7 @@ impl Publisher {
             targets: self.health.export_health(&self.plan.settings.vantages, now),
             overrides: overrides.collect(),
             failbacks: failbacks.collect(),
+            admissions: admissions.collect(),
             inventories,
             isolated: self.isolated_families(),
             omitted: OmittedState {
@@ -151,6 +187,13 @@ impl Publisher {
         }
         publisher
             .restore_failbacks(state.failbacks.iter().filter_map(LiveFailback::to_stored).collect(), now);
+        for live in &state.admissions {
+            let Some(family) = IpFamily::from_label(&live.family) else { continue };
+            let key =
+                AdmissionKey { check: Arc::clone(&live.check), family, is_manual: live.manual_failback };
+            let pools = publisher.admissions.entry(Arc::clone(&live.cluster)).or_default();
+            pools.insert(key, PoolAdmission::from_slots(live.slots, live.max_slots, now));
+        }
         (publisher, unmatched)
     }
 }

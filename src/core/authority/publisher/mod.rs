@@ -2,6 +2,7 @@
 //! of state changes.
 
 mod acme_challenges;
+mod admission;
 mod all_down;
 pub mod changes;
 mod dynamic;
@@ -23,6 +24,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use self::admission::Admissions;
 use self::changes::StateChanges;
 use self::dynamic::PendingReplacements;
 use self::fleet::PublisherFleet;
@@ -126,6 +128,8 @@ pub struct Publisher {
     failbacks: FailbackTracker,
     /// The keys of clusters that were reported as recovered while their clients wait for an operator.
     held_back: BTreeSet<Arc<str>>,
+    /// How many clients each recovered cluster gets.
+    admissions: Admissions,
     /// The current order of the ranked lists that path quality or load has changed.
     reranking: Arc<RankAdjustments>,
     /// The ACME challenge TXT records.
@@ -222,6 +226,7 @@ impl Publisher {
             overrides: OverrideStore::default(),
             failbacks: FailbackTracker::default(),
             held_back: BTreeSet::new(),
+            admissions: Admissions::new(),
             reranking: Arc::default(),
             acme_challenges: Arc::default(),
             dynamic,
@@ -358,14 +363,17 @@ impl Publisher {
             health_table: health,
             overrides,
             failbacks,
+            admissions: &self.admissions,
             probe_shares: shares,
             spare_capacity,
             region: None,
             now,
         };
         let targets = self.target_ranges[usize::from(cluster.0)].clone().map(TargetId);
-        let BuiltPools { pools, next_step: step, strengths } = build_cluster_pools(&input, cluster, targets);
+        let BuiltPools { pools, next_step: step, strengths, admissions } =
+            build_cluster_pools(&input, cluster, targets);
         self.pools[usize::from(cluster.0)] = Arc::new(pools);
+        self.store_admissions(cluster, admissions);
         self.update_failback_state(cluster, &strengths, now);
         self.rebuild_regional_pools(cluster, now);
         match [next_recount, step].into_iter().flatten().min() {

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use super::admission::{AdmissionInput, Admissions, ClusterAdmissions, admit_clients};
 use super::failback::manual_failback_pool;
 use super::lookahead::forecast_within_ttl;
 use super::spare_capacity::SpareCapacity;
@@ -18,7 +19,8 @@ use crate::health::state_table::{HealthTable, MemberVerdict};
 use crate::health::target::{ProbeTarget, TargetId};
 use crate::health::verdict::Verdict;
 use crate::steering::address_sets::SlotAddressSets;
-use crate::steering::choose::{PoolAvailability, PoolStatus};
+use crate::steering::admission::SlotBounds;
+use crate::steering::choose::PoolAvailability;
 use crate::steering::pool::{MemberMasks, PoolHealth};
 use crate::steering::slow_start::SlowStart;
 use crate::steering::ttl_cap::{TtlCap, TtlDeadline, TtlReason, UpcomingOverrides};
@@ -30,6 +32,7 @@ pub(super) struct PoolInputs<'w> {
     pub(super) health_table: &'w HealthTable,
     pub(super) overrides: &'w OverrideStore,
     pub(super) failbacks: &'w FailbackTracker,
+    pub(super) admissions: &'w Admissions,
     /// Which targets this nameserver probes.
     pub(super) probe_shares: &'w ProbeAssignment,
     /// Whether other clusters can take over clients.
@@ -43,10 +46,11 @@ pub(super) struct PoolInputs<'w> {
 /// A cluster's pools and the byproducts of building them.
 pub(super) struct BuiltPools {
     pub(super) pools: ClusterPools,
-    /// When the pools must next be rebuilt, for a slow start step or an upcoming override.
+    /// When the pools must next be rebuilt, for a step of a slow start or client limit, or an upcoming override.
     pub(super) next_step: Option<Instant>,
     /// The strengths of the pools with manual failback.
     pub(super) strengths: Vec<(PoolName, PoolSufficiency)>,
+    pub(super) admissions: ClusterAdmissions,
 }
 
 /// Computes which addresses of cluster `id` are in rotation, for each health check and address family, from
@@ -63,14 +67,14 @@ pub(super) fn build_cluster_pools(
         cluster.nodes.iter().map(|node| overrides.effective_override(cluster, node)).collect();
     let (forecasts, mut next) = forecast_within_ttl(plan, overrides, cluster, now);
     let members = IpFamily::ALL.map(|family| PoolMembers::new(cluster, family, &effective, &forecasts));
-    let mut strengths = Vec::new();
+    let (mut strengths, mut admissions) = (Vec::new(), ClusterAdmissions::new());
     let pools = plan.pool_kinds.iter().enumerate().map(|(kind_index, kind)| {
         let members = &members[kind.family as usize];
         let never_up = kind
             .effective_check(cluster)
             .map_or(0, |check| health_table.never_up_members(&plan.checks, id, check, kind.family));
         let started = members.without_starting(never_up);
-        let (mut pool, step, strength) = build_pool(input, id, kind_index, kind, &started);
+        let (mut pool, step, strength) = build_pool(input, id, kind_index, kind, &started, &mut admissions);
         pool.never_up = never_up & !members.overrides.forced_up;
         pool.starting = pool.never_up & members.discovered;
         next = [next, step].into_iter().flatten().min();
@@ -101,7 +105,13 @@ pub(super) fn build_cluster_pools(
         }
     });
     let targets = states.collect();
-    BuiltPools { pools: ClusterPools { pools, targets, overrides: effective }, next_step: next, strengths }
+    let next_step = admissions.values().filter_map(|admission| admission.next_step_at()).chain(next).min();
+    BuiltPools {
+        pools: ClusterPools { pools, targets, overrides: effective },
+        next_step,
+        strengths,
+        admissions,
+    }
 }
 
 /// Returns whether the node that `target` probes currently appears in DNS answers that depend on this probe's
@@ -185,13 +195,14 @@ impl PoolMembers {
 /// Computes a cluster's status and DNS answers for one health check and address family (`kind`), given its
 /// addresses in `members`. Also returns when a recovering node next gets more traffic (slow start). If an
 /// operator must release the cluster after a failure (manual failback), the third value is its tracking key
-/// and whether it has enough working nodes.
+/// and whether it has enough working nodes. Adds the pool's next admission state to `admissions`.
 fn build_pool(
     input: &PoolInputs<'_>,
     id: ClusterId,
     kind_index: usize,
     kind: &PoolKind,
     members: &PoolMembers,
+    admissions: &mut ClusterAdmissions,
 ) -> (PoolSnapshot, Option<Instant>, Option<(PoolName, PoolSufficiency)>) {
     let PoolInputs { plan, health_table, failbacks, region, now, .. } = *input;
     let cluster = plan.inventory.cluster(id);
@@ -207,7 +218,7 @@ fn build_pool(
     });
     let configured_sets = || plan.serve_all[usize::from(id.0)][kind_index].clone();
     let Some(check) = kind.effective_check(cluster) else {
-        let pool = PoolAvailability { open_slots: 0, status: PoolStatus::Withdrawn };
+        let pool = PoolAvailability::WITHDRAWN;
         let slots = vec![0; cluster.nodes.len()].into();
         let (held_back, is_mostly_failing, is_forced_up) = (None, false, false);
         return (
@@ -240,20 +251,29 @@ fn build_pool(
         Verdict::Suspect { until } if overrides.forced_up & bit == 0 => Some((bit, until)),
         _ => None,
     });
-    let health = PoolHealth {
+    let mut health = PoolHealth {
         nodes: members.nodes.clone(),
         check_results: checked,
         overrides,
         upcoming: members.upcoming.clone(),
         slow_starts,
+        bounds: SlotBounds::default(),
         suspects: suspects.collect(),
         min_nodes: cluster.min_nodes,
         failed_at: name.as_ref().and_then(|name| failbacks.failed_at(name)),
     };
-    let mut state = health.state_for_all_members();
-    if state.is_mostly_failing && input.spare_capacity.can_take_over(id, kind_index) {
-        state.close();
-    }
+    let compute_state = |health: &PoolHealth| {
+        let mut state = health.state_for_all_members();
+        if state.is_mostly_failing && input.spare_capacity.can_take_over(id, kind_index) {
+            state.close();
+        }
+        state
+    };
+    let slow =
+        zip_member_bits(&verdicts).filter(|(member, _)| member.is_slow).fold(0, |all, (_, bit)| all | bit);
+    let pool = AdmissionInput { cluster: id, check, kind, kind_index, slow };
+    admissions.extend(admit_clients(input, &pool, &mut health, compute_state));
+    let state = compute_state(&health);
     let strength = name.map(|name| (name, classify_pool_strength(&health, state.working)));
     let table = assignment
         .node_assignment

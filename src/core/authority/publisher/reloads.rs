@@ -73,6 +73,7 @@ impl Publisher {
         }
         self.plan = plan;
         self.prune_failbacks();
+        self.prune_admissions();
         self.needs_publish = true;
     }
 

@@ -155,6 +155,7 @@ impl Publisher {
                 health_table: health,
                 overrides,
                 failbacks,
+                admissions: &self.admissions,
                 probe_shares: &self.fleet.probe_shares,
                 spare_capacity,
                 region,

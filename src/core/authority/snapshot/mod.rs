@@ -102,6 +102,11 @@ impl ClusterPools {
         matching.fold(0, |mask, state| mask | 1u128.checked_shl(state.target.member.into()).unwrap_or(0))
     }
 
+    /// Returns the lowest [client limit](PoolAvailability::client_limit) among the cluster's pools.
+    pub fn client_limit(&self) -> Option<f64> {
+        self.pools.iter().filter_map(|pool| pool.pool.client_limit()).reduce(f64::min)
+    }
+
     /// Returns when this cluster failed, if it is [waiting for an operator](PoolSnapshot::failback_pending)
     /// to let clients return, or else `None`. If it is waiting for several health checks or address families,
     /// returns the earliest time.
@@ -262,7 +267,7 @@ impl Snapshot {
                     _ => (PoolStatus::Up, admitted_sets()),
                 };
                 PoolSnapshot {
-                    pool: PoolAvailability { open_slots: u64::MAX, status },
+                    pool: PoolAvailability { open_slots: u64::MAX, status, is_limited: false },
                     sets,
                     fail_open_sets: None,
                     slots,
@@ -412,7 +417,7 @@ impl Snapshot {
             return self.choose_cluster_in_pools(pools, route, mapping);
         };
         let pool = |route: &ServiceRoute, id: ClusterId| match self.plan.inventory.cluster(id).target {
-            Some(_) => PoolAvailability { open_slots: 0, status: PoolStatus::Withdrawn },
+            Some(_) => PoolAvailability::WITHDRAWN,
             None => lookup_pool(pools, route, id),
         };
         if pool(route, home_cluster).status == PoolStatus::Up {

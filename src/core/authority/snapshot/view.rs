@@ -14,7 +14,7 @@ use crate::authority::plan::{ClientMapping, ServiceRoute};
 use crate::dns::wire::name::Name;
 use crate::dns::zone::record::rtype;
 use crate::steering::address_sets::AddressSet;
-use crate::steering::choose::{ChoiceReason, ClusterChoice, NoClusterReason, PoolAvailability, PoolStatus};
+use crate::steering::choose::{ChoiceReason, ClusterChoice, NoClusterReason, PoolAvailability};
 use crate::steering::client::AddressSource;
 use crate::steering::node_assignment::member_indices;
 use crate::steering::pool::PoolHealth;
@@ -153,9 +153,7 @@ impl<'s> ServiceView<'s> {
                     pool_snapshot.is_mostly_failing,
                     pool_snapshot.is_forced_up,
                 ),
-                (Some(_), None) => {
-                    (PoolAvailability { open_slots: 0, status: PoolStatus::Withdrawn }, None, false, false)
-                }
+                (Some(_), None) => (PoolAvailability::WITHDRAWN, None, false, false),
                 (Some(_), Some(health)) => {
                     let state = health.state_for_members(self.member_mask(id));
                     (state.availability, state.awaiting_failback, state.is_mostly_failing, state.is_forced_up)

@@ -179,6 +179,7 @@ fn composite_check_recovers_when_enough_components_have() {
         recovered_at: recovered_secs.map(|second| start + Duration::from_secs(second)),
         is_draining: false,
         is_mostly_failing: false,
+        is_slow: false,
         is_drilled: false,
         dissenting_regions: 0,
     };

@@ -170,6 +170,7 @@ impl LiveTargetHealth {
             recovered_at: self.recovered_ms_ago.map(Duration::from_millis).map(ago),
             is_draining: self.draining,
             is_mostly_failing: self.mostly_failing,
+            is_slow: false,
             is_drilled: false,
             dissenting_regions: dissenting.fold(0, |mask, (_, bit)| mask | 1 << bit),
         };

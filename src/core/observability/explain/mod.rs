@@ -391,7 +391,9 @@ impl AnswerExplanation {
                 ms => format!("+{ms:.0}ms"),
             };
             let held_back = if entry.held_back_s.is_some() { " (awaiting failback)" } else { "" };
-            format!("{} {cost}{penalty} {}{held_back} {up}/{nodes}", entry.cluster, entry.display_status())
+            let limit = entry.client_limit.map(|share| format!(" (limited to {:.0}%)", 100.0 * share));
+            let note = limit.as_deref().unwrap_or(held_back);
+            format!("{} {cost}{penalty} {}{note} {up}/{nodes}", entry.cluster, entry.display_status())
         });
         let list = list.collect::<Vec<_>>().join(", ")
             + &format_omitted_count(self.list.len(), MAX_SHORT_CLUSTERS, "");
@@ -485,6 +487,9 @@ impl fmt::Display for AnswerExplanation {
                     ", {:.0} ms penalty because the network path {verb} degraded",
                     entry.penalty_ms
                 )?;
+            }
+            if let Some(share) = entry.client_limit {
+                write!(line, ", limited to {:.0}% of its clients after an overload", 100.0 * share)?;
             }
             if entry.held_back_s.is_some() {
                 write!(line, ", awaiting manual failback (run `steerdns clear {}`)", entry.cluster)?;

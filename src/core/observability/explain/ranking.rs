@@ -48,6 +48,9 @@ pub struct ExplainedCluster {
     /// How many seconds ago the cluster failed, if it has recovered and is waiting for a manual failback
     /// (`failback`).
     pub held_back_s: Option<u64>,
+    /// The share of its clients that the cluster accepts, 0 to 1, if it has a client limit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub client_limit: Option<f64>,
     /// The addresses of the cluster's nodes.
     pub nodes: Vec<ExplainedNode>,
 }
@@ -209,6 +212,7 @@ pub(super) fn explain_ranked_list(
             path: path_for(*id),
             why: why.unwrap_or_default(),
             held_back_s: pool.failback_pending.map(|since| now.saturating_duration_since(since).as_secs()),
+            client_limit: pool.pool.client_limit(),
             pool_status: match pool.pool.status {
                 _ if service.nodes.is_some() && !service.has_nodes(*id) => "absent",
                 _ if cluster.discovery.is_some() && !cluster.has_family(route.family) => "absent",

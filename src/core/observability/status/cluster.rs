@@ -28,6 +28,8 @@ pub struct ClusterStatus {
     pub capacity: Option<u64>,
     /// How many seconds ago the cluster failed, if it has recovered and is waiting for a manual failback.
     pub held_back_s: Option<u64>,
+    /// The share of its clients that the cluster accepts, 0 to 1, if it has a client limit.
+    pub client_limit: Option<f64>,
     /// The measurements of the network paths to the cluster, by record type.
     #[serde(rename = "ways")]
     pub paths: Option<BTreeMap<StatusKeyword, Option<PathQuality>>>,

@@ -90,6 +90,7 @@ impl HealthBadge {
         let degraded = |label| HealthBadge { category: HealthCategory::Degraded, icon: "partly", label };
         match cluster.effective_state() {
             DisplayState::Up if cluster.held_back_s.is_some() => degraded("awaiting failback"),
+            DisplayState::Up if cluster.client_limit.is_some() => degraded("clients limited"),
             DisplayState::Up if cluster.failover.is_some() => degraded("out of rotation"),
             state => HealthBadge::new(state, ClusterUtilization::from_cluster(cluster)),
         }

@@ -1,0 +1,122 @@
+//! Applies [admission control](crate::steering::admission) to pools, and keeps its state across reloads.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::Publisher;
+use super::changes::ClientLimitEvent;
+use super::pools::PoolInputs;
+use crate::authority::plan::PoolKind;
+use crate::health::check::{HoldDown, leaf_checks};
+use crate::steering::admission::{PoolAdmission, PoolCondition, PoolObservation};
+use crate::steering::pool::{PoolHealth, PoolState};
+use crate::steering::slots::SLOTS;
+use crate::topology::cluster::{CheckId, ClusterId, FailbackMode, IpFamily};
+
+/// Identifies a cluster's pool across reloads.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct AdmissionKey {
+    pub(super) check: Arc<str>,
+    pub(super) family: IpFamily,
+    /// Whether the pool's services require manual failback.
+    pub(super) is_manual: bool,
+}
+
+/// The admission state of one cluster's pools.
+pub(super) type ClusterAdmissions = BTreeMap<AdmissionKey, PoolAdmission>;
+
+/// The admission state of the clusters that have one, by cluster key.
+pub(super) type Admissions = BTreeMap<Arc<str>, ClusterAdmissions>;
+
+/// A pool whose admission state is about to advance.
+pub(super) struct AdmissionInput<'p> {
+    pub(super) cluster: ClusterId,
+    pub(super) check: CheckId,
+    pub(super) kind: &'p PoolKind,
+    pub(super) kind_index: usize,
+    /// The members that respond slowly.
+    pub(super) slow: u128,
+}
+
+/// Advances a pool's admission state, and sets the resulting bounds in `health`. `compute_state` derives the
+/// pool's state from its health. Returns `None` if the cluster has no admission control.
+pub(super) fn admit_clients(
+    input: &PoolInputs<'_>,
+    pool: &AdmissionInput<'_>,
+    health: &mut PoolHealth,
+    compute_state: impl Fn(&PoolHealth) -> PoolState,
+) -> Option<(AdmissionKey, PoolAdmission)> {
+    let (checks, cluster) = (&input.plan.checks, input.plan.inventory.cluster(pool.cluster));
+    if !cluster.has_admission_control {
+        return None;
+    }
+    let key = AdmissionKey {
+        check: Arc::clone(&checks[usize::from(pool.check.0)].key),
+        family: pool.kind.family,
+        is_manual: pool.kind.failback == FailbackMode::Manual,
+    };
+    let previous = input.admissions.get(&cluster.key).and_then(|pools| pools.get(&key));
+    let previous = previous.copied().unwrap_or_default();
+    health.bounds.is_limited = previous.bounds().is_limited;
+    let state = compute_state(health);
+    let observation = PoolObservation {
+        condition: classify_condition(health, &state),
+        slots: state.availability.open_slots.count_ones() as u8,
+        // In a fleet, a nameserver may probe only some of the nodes.
+        is_slow: 3 * health.count_nodes(pool.slow & state.accepting)
+            >= health.count_nodes(state.accepting).max(1),
+        is_failover_active: health.bounds.is_limited
+            && input.spare_capacity.is_failover_active(pool.cluster, pool.kind_index),
+    };
+    let hold_downs =
+        leaf_checks(checks, pool.check).into_iter().map(|id| checks[usize::from(id.0)].hold_down);
+    let hold_down: HoldDown = hold_downs.max_by_key(|hold_down| hold_down.initial).unwrap_or_default();
+    let admission = previous.advance(observation, hold_down, input.now);
+    health.bounds = admission.bounds();
+    Some((key, admission))
+}
+
+fn classify_condition(health: &PoolHealth, state: &PoolState) -> PoolCondition {
+    let (results, eligible) = (&health.check_results, health.overrides.eligible_members());
+    let (working, required) = (health.count_nodes(state.working), usize::from(health.min_nodes).max(1));
+    let excused =
+        results.up | results.held_down | results.unknown | results.drilled | results.regionally_down;
+    let down = health.count_nodes(eligible & !excused);
+    if health.count_nodes(eligible) == 0 || state.working & health.overrides.forced_up != 0 {
+        PoolCondition::Overridden
+    // One node down is a restart, even if it takes the cluster below `min_nodes`.
+    } else if working < required && down > usize::from(working > 0) {
+        PoolCondition::Failed
+    } else if state.is_mostly_failing && state.availability.open_slots == 0 {
+        PoolCondition::MostlyFailing
+    } else if working > 0 && state.working & results.up == 0 {
+        PoolCondition::Flapping(down)
+    } else {
+        PoolCondition::Working
+    }
+}
+
+impl Publisher {
+    /// Stores a cluster's new admission state, and records an event if its client limit fell or ended.
+    pub(super) fn store_admissions(&mut self, id: ClusterId, admissions: ClusterAdmissions) {
+        let lowest_limit =
+            |pools: &ClusterAdmissions| pools.values().map(|pool| pool.bounds().max).min().unwrap_or(SLOTS);
+        let (cluster, slots) = (&self.plan.inventory.cluster(id).key, lowest_limit(&admissions));
+        let previous = match admissions.is_empty() {
+            true => self.admissions.remove(cluster),
+            false => self.admissions.insert(Arc::clone(cluster), admissions),
+        };
+        let before = previous.as_ref().map_or(SLOTS, lowest_limit);
+        if slots < before || slots == SLOTS && before < SLOTS {
+            let share = (slots < SLOTS).then(|| f64::from(slots) / f64::from(SLOTS));
+            self.changes.client_limits.push(ClientLimitEvent { cluster: Arc::clone(cluster), share });
+        }
+    }
+
+    /// Discards the admission state of clusters that a reload has removed.
+    pub(super) fn prune_admissions(&mut self) {
+        let mut previous = std::mem::take(&mut self.admissions);
+        let clusters = self.plan.inventory.clusters.iter();
+        self.admissions = clusters.filter_map(|cluster| previous.remove_entry(&cluster.key)).collect();
+    }
+}

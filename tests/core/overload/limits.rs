@@ -1,0 +1,182 @@
+//! Tests client limits together with reloads, overrides, predictions and the other reasons for a failure.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use steerdns_core::authority::publisher::Publisher;
+use steerdns_core::authority::snapshot::Snapshot;
+use steerdns_core::health::verdict::ProbeResult;
+
+use super::simulation::{ClusterSize, init_files};
+use super::{JAKARTA, REFERENCE};
+use crate::support::dns_client::TestQuery;
+use crate::support::scenario::response_lines;
+use crate::support::sim_server::{MemoryFiles, SimServer};
+
+const CLUSTERS_FILE: &str = "zones/clusters.toml";
+
+fn start_server(files: &MemoryFiles) -> SimServer {
+    let mut sim = SimServer::start(files).unwrap();
+    sim.bring_all_up();
+    sim
+}
+
+/// Returns the files from `init` with `line` added to the table that starts with `header`.
+fn files_with(clusters: &[ClusterSize], header: &str, line: &str) -> MemoryFiles {
+    let mut files = init_files(clusters);
+    let text = files.0[std::path::Path::new(CLUSTERS_FILE)].replace(header, &format!("{header}\n{line}"));
+    files.insert(CLUSTERS_FILE, &text);
+    files
+}
+
+fn set_up(sim: &mut SimServer, selector: &str, is_up: bool) {
+    for target in sim.select_targets(selector, None) {
+        if is_up { sim.bring_up(&target) } else { sim.bring_down(&target) }
+    }
+}
+
+/// Advances time while Jakarta's nodes respond in `latency_ms`, and Mumbai's at once.
+fn run_with_latency(sim: &mut SimServer, secs: u64, latency_ms: u64) {
+    let results = [("jkt", latency_ms), ("bom", 10)].map(|(cluster, ms)| {
+        (sim.select_targets(cluster, None), ProbeResult::Succeeded(Duration::from_millis(ms)))
+    });
+    for _ in 0..secs {
+        sim.advance(Duration::from_secs(1));
+        results.iter().for_each(|(targets, result)| sim.record_result_for_all(targets, result));
+    }
+}
+
+/// Fails Jakarta, and runs until its slow start has reached 62 slots.
+fn restart_jakarta(sim: &mut SimServer) {
+    set_up(sim, "jkt", false);
+    set_up(sim, "jkt", true);
+    run_with_latency(sim, 29, 10);
+}
+
+fn jakarta_slots(snapshot: &Snapshot) -> u32 {
+    let index = snapshot.plan.inventory.clusters.iter().position(|cluster| &*cluster.key == "jkt").unwrap();
+    snapshot.pools[index].pools[0].pool.open_slots.count_ones()
+}
+
+/// Returns a server on which Singapore is down, and Jakarta has failed twice and is limited to 31 slots.
+fn limited_server(files: &MemoryFiles) -> SimServer {
+    let mut sim = start_server(files);
+    set_up(&mut sim, "sin", false);
+    restart_jakarta(&mut sim);
+    restart_jakarta(&mut sim);
+    sim
+}
+
+#[test]
+fn cluster_that_fails_again_gets_half_and_then_more() {
+    let mut sim = limited_server(&init_files(&REFERENCE));
+    let mut slots = Vec::new();
+    for _ in 0..5 {
+        slots.push(jakarta_slots(&sim.snapshot));
+        run_with_latency(&mut sim, 30, 10);
+    }
+    assert_eq!(slots, [31, 38, 47, 58, 64]);
+    let events = sim.changes.iter().flat_map(|changes| &changes.client_limits);
+    assert_eq!(events.map(|event| event.share).collect::<Vec<_>>(), [Some(31.0 / 64.0), None]);
+}
+
+#[test]
+fn limit_ends_sooner_without_a_failover() {
+    let mut sim = start_server(&init_files(&REFERENCE));
+    restart_jakarta(&mut sim);
+    restart_jakarta(&mut sim);
+    run_with_latency(&mut sim, 16, 10);
+    assert_eq!(jakarta_slots(&sim.snapshot), 64);
+}
+
+#[test]
+fn slow_cluster_stays_limited_beyond_the_longest_hold_down_only_during_a_failover() {
+    for is_failover in [false, true] {
+        let mut sim = start_server(&init_files(&REFERENCE));
+        set_up(&mut sim, "jkt", false);
+        set_up(&mut sim, "jkt", true);
+        run_with_latency(&mut sim, 15, 10);
+        for _ in 0..3 {
+            // Without a result, the verdicts would expire.
+            set_up(&mut sim, "sin", !is_failover);
+            run_with_latency(&mut sim, 190, 600);
+            assert_eq!(jakarta_slots(&sim.snapshot), 21);
+        }
+        run_with_latency(&mut sim, 180, 600);
+        assert_eq!(jakarta_slots(&sim.snapshot), if is_failover { 21 } else { 64 });
+    }
+}
+
+#[test]
+fn limit_survives_a_reload_and_shows_in_predictions_and_explanations() {
+    let files = init_files(&REFERENCE);
+    let mut sim = limited_server(&files);
+    sim.reload(&files).unwrap();
+    assert_eq!(jakarta_slots(&sim.snapshot), 31);
+    assert_eq!(jakarta_slots(&sim.publisher().simulate_failure(|_| false, sim.now)), 31);
+    let state = sim.publisher().export_live_state(sim.now);
+    let (mut copy, _) = Publisher::from_live_state(Arc::clone(&sim.snapshot.plan), &state, sim.now);
+    assert_eq!(jakarta_slots(&copy.publish(sim.now).0.unwrap()), 31);
+    let query =
+        TestQuery { peer: [127, 0, 0, 1].into(), ..TestQuery::new("_why.play.live.example.com.", "TXT") };
+    let lines = response_lines(&sim, &query.with_subnet("11.1.0.0/24"), 0).join("\n");
+    assert!(lines.contains("(limited to 48%)"), "{lines}");
+}
+
+#[test]
+fn limited_cluster_gets_every_client_if_no_other_is_up() {
+    let mut sim = limited_server(&init_files(&REFERENCE));
+    set_up(&mut sim, "bom", false);
+    for network in 0..=255 {
+        let query =
+            TestQuery::new("play.live.example.com.", "A").with_subnet(&format!("13.{network}.0.0/24"));
+        assert!(response_lines(&sim, &query, 0)[1].contains(" A 192.0.2.2"));
+    }
+}
+
+#[test]
+fn up_override_lifts_the_limit() {
+    let mut sim = limited_server(&init_files(&REFERENCE));
+    sim.apply_override("hold-up", "jkt", None).unwrap();
+    assert_eq!(jakarta_slots(&sim.snapshot), 64);
+    sim.apply_override("clear", "jkt", None).unwrap();
+    run_with_latency(&mut sim, 1, 10);
+    assert_eq!(jakarta_slots(&sim.snapshot), 64);
+}
+
+#[test]
+fn there_is_no_limit_in_edition_1_or_without_slow_start_or_hold_down() {
+    let mut edition_1 = files_with(&REFERENCE, "[cluster.jkt]", "ramp = \"30s\"");
+    let server = edition_1.0[std::path::Path::new("steerdns.toml")].replace("edition = 2", "");
+    edition_1.insert("steerdns.toml", &server);
+    let no_ramp = files_with(&REFERENCE, "[cluster.jkt]", "ramp = \"0s\"");
+    let no_hold_down = files_with(&REFERENCE, "[check.play]", "hold_down = \"0s\"");
+    for files in [edition_1, no_ramp, no_hold_down] {
+        assert!(jakarta_slots(&limited_server(&files).snapshot) >= 62);
+    }
+}
+
+#[test]
+fn rolling_restart_below_min_nodes_sets_no_limit() {
+    let mut clusters = REFERENCE;
+    clusters[JAKARTA].nodes = 3;
+    let mut sim = start_server(&files_with(&clusters, "[cluster.jkt]", "min_nodes = 3"));
+    for node in ["jkt/jkt-1", "jkt/jkt-2", "jkt/jkt-3"].repeat(2) {
+        set_up(&mut sim, node, false);
+        set_up(&mut sim, node, true);
+        run_with_latency(&mut sim, 20, 10);
+    }
+    assert!(sim.changes.iter().all(|changes| changes.client_limits.is_empty()));
+}
+
+#[test]
+fn nodes_that_overload_each_other_in_turn_get_a_limit() {
+    let mut sim = start_server(&init_files(&REFERENCE));
+    for node in ["jkt/jkt-1", "jkt/jkt-2", "jkt/jkt-1", "jkt/jkt-2", "jkt/jkt-1"] {
+        assert_eq!(jakarta_slots(&sim.snapshot), 64);
+        set_up(&mut sim, node, false);
+        set_up(&mut sim, node, true);
+        run_with_latency(&mut sim, 8, 10);
+    }
+    assert_eq!(jakarta_slots(&sim.snapshot), 32);
+}
