@@ -1,6 +1,7 @@
 //! Tests the pages in docs/: example files and commands are valid, link targets and referenced tests exist,
 //! and every alert and known difference from other servers is documented.
 
+use crate::short_ttl::{FLEET, init_files};
 use crate::support::generated_page::assert_page_is_current;
 use crate::support::report_missing;
 use std::fs;
@@ -226,6 +227,54 @@ fn config_snippets_parse_without_errors() {
             "{location}: {errors:?}\n{text}"
         );
     }
+}
+
+/// Returns the tables of a TOML snippet, each with its header, such as `check.web`.
+fn split_tables(text: &str) -> Vec<(&str, &str)> {
+    let starts = text.match_indices('[').map(|(start, _)| start);
+    let starts: Vec<usize> = starts.filter(|start| *start == 0 || text[..*start].ends_with('\n')).collect();
+    let ends = starts.iter().copied().skip(1).chain([text.len()]);
+    let tables = starts.iter().zip(ends).map(|(start, end)| &text[*start..end]);
+    tables.map(|table| (table[1..].split(']').next().unwrap(), table)).collect()
+}
+
+/// Each check of each example is selected for a service from `steerdns init`. That service also gets the keys
+/// of the example's own service, or else those of the last example on the page that has one.
+#[test]
+fn health_check_examples_are_accepted_on_top_of_the_files_from_init() {
+    let mut accepted_count = 0;
+    for (name, page) in read_pages() {
+        let (blocks, _) = split_code_blocks(&page);
+        let blocks: Vec<_> = blocks.iter().filter(|block| block.language == "toml").collect();
+        let mut service_keys = String::new();
+        for (index, block) in blocks.iter().enumerate().filter(|(_, block)| block.text.contains("[check.")) {
+            let mut tables = split_tables(&block.text);
+            if let Some((_, service)) = tables.iter().find(|(header, _)| header.starts_with("service.")) {
+                let keys = service.lines().skip(1).filter(|line| !line.starts_with("check ="));
+                service_keys = keys.collect::<Vec<_>>().join("\n");
+            }
+            // The members of a composite check are in the next example.
+            if block.text.contains("\nof = ") {
+                tables.extend(split_tables(&blocks[index + 1].text));
+            }
+            tables.retain(|(header, _)| header.starts_with("check."));
+            let checks: String = tables.iter().map(|(_, table)| *table).collect();
+            let mut files = init_files("http");
+            files.append("zones/clusters.toml", &checks);
+            files.append("steerdns.toml", FLEET);
+            for path in checks.split('"').filter(|text| text.starts_with("/etc/steerdns/")) {
+                files.insert(path, "0123456789abcdef");
+            }
+            for (header, _) in &tables {
+                let check = header.trim_start_matches("check.");
+                let service = format!("[service.play]\ncheck = \"{check}\"\n{service_keys}");
+                files.insert("zones/live.example.com.toml", &service);
+                assert_eq!(files.load().err(), None, "docs/{name}:{}: {check}", block.line);
+                accepted_count += 1;
+            }
+        }
+    }
+    assert!(accepted_count > 30, "{accepted_count}");
 }
 
 #[test]

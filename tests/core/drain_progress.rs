@@ -63,10 +63,24 @@ struct DrainFixture {
 impl DrainFixture {
     /// Starts a server with all nodes up.
     fn new(zone_toml: &str) -> DrainFixture {
-        let mut sim = SimServer::start(&files_with_zone(zone_toml)).unwrap();
+        DrainFixture::from_files(&files_with_zone(zone_toml))
+    }
+
+    fn from_files(files: &MemoryFiles) -> DrainFixture {
+        let mut sim = SimServer::start(files).unwrap();
         sim.bring_all_up();
         let tracker = DrainTracker::new(sim.now);
         DrainFixture { sim, tracker, steering: None, pending_servers: Vec::new() }
+    }
+
+    /// Starts a server in edition 2 with all nodes up. `checks` is added to clusters.toml.
+    fn in_edition_2(checks: &str, zone_toml: &str) -> DrainFixture {
+        let mut files = files_with_zone(zone_toml);
+        files.insert("steerdns.toml", "edition = 2\nlisten = [\"127.0.0.1:0\"]\n");
+        files
+            .append("steerdns.toml", "geoip = { builtin = \"countries\", databases = [\"countries.mmdb\"] }");
+        files.append("zones/clusters.toml", checks);
+        DrainFixture::from_files(&files)
     }
 
     /// Sets an override, and returns the progress of the oldest one.
@@ -120,11 +134,44 @@ fn nodes_can_be_stopped_after_the_longest_ttl_of_their_own_services() {
             cache_time_s: 137,
             caches_expire: "2027-01-15T08:02:17.000Z".into(),
             caches_expire_in_s: 137,
+            browser_caches_expire_in_s: 197,
             ..DrainProgress::default()
         };
         assert_eq!(fixture.set_override(action, "sin"), expected);
         fixture.assert_safe_after(137);
         assert_eq!(fixture.advance(60).caches_expire, expected.caches_expire);
+    }
+}
+
+#[test]
+fn edition_2_waits_until_browsers_have_dropped_the_last_answer() {
+    for (action, target) in [("drain", "sin"), ("drain", "sin/sin-1"), ("hold-down", "sin")] {
+        let mut fixture = DrainFixture::in_edition_2("", &play("edge", 5));
+        assert!(!fixture.set_override(action, target).safe_except_for_browsers);
+        assert!(fixture.advance(5).safe_except_for_browsers);
+        fixture.assert_safe_after(60);
+    }
+}
+
+#[test]
+fn edition_1_reports_browser_caches_without_waiting_for_them() {
+    let mut fixture = DrainFixture::new(&play("edge", 20));
+    fixture.set_override("drain", "sin");
+    fixture.assert_safe_after(20);
+    assert_eq!(fixture.advance(0).browser_caches_expire_in_s, 60);
+}
+
+#[test]
+fn only_services_that_browsers_cannot_use_skip_the_wait_for_them() {
+    let checks = "[check.rtmp]\nkind = \"rtmp\"\n[check.ping]\nkind = \"icmp\"\n\
+                  [check.port]\nkind = \"tcp\"\nport = 1935\n\
+                  [check.ingest]\nkind = \"all\"\nof = [\"ping\", \"rtmp\"]\n\
+                  [check.both]\nkind = \"all\"\nof = [\"edge\", \"rtmp\"]\n";
+    let elsewhere = service("vod", r#"["fra", "lhr"]"#, "edge", 5);
+    for (check, seconds) in [("rtmp", 5), ("port", 5), ("ingest", 5), ("ping", 65), ("both", 65)] {
+        let mut fixture = DrainFixture::in_edition_2(checks, &format!("{}{elsewhere}", play(check, 5)));
+        fixture.set_override("drain", "sin");
+        fixture.assert_safe_after(seconds);
     }
 }
 

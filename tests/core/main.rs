@@ -37,6 +37,7 @@ mod drain_progress;
 mod drained_removal;
 mod drill;
 mod dynamic;
+mod editions;
 mod eviction;
 mod explain_consistency;
 mod failback;

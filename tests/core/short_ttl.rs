@@ -1,4 +1,4 @@
-//! Tests the 5 s TTL that `steerdns init` writes: its health checks detect every failure within the TTL and
+//! Tests the 5 s TTL of the files from `steerdns init`: its health checks detect every failure within the TTL and
 //! keep healthy nodes in rotation, and the configuration is valid with and without a fleet.
 
 use std::time::Duration;
@@ -17,10 +17,11 @@ use crate::support::sim_server::MemoryFiles;
 const TTL: Duration = Duration::from_secs(5);
 const CLUSTERS_FILE: &str = "zones/clusters.toml";
 const SERVICES_FILE: &str = "zones/live.example.com.toml";
-const FLEET: &str = "[fleet]\nname = \"ns1\"\nlisten = \"127.0.0.1:7946\"\npeers = [\"127.0.0.2:7946\"]\n";
+pub(crate) const FLEET: &str =
+    "[fleet]\nname = \"ns1\"\nlisten = \"127.0.0.1:7946\"\npeers = [\"127.0.0.2:7946\"]\n";
 
 /// Returns the files that `init --service play=CHECK` writes, with a GeoIP database that loads quickly.
-fn init_files(check: &str) -> MemoryFiles {
+pub(crate) fn init_files(check: &str) -> MemoryFiles {
     let cluster = |key: &str, nodes: &str| InitCluster {
         key: key.into(),
         location: input::parse_location(key).unwrap(),
@@ -37,7 +38,12 @@ fn init_files(check: &str) -> MemoryFiles {
         language: CommentLanguage::English,
     };
     let mut files = MemoryFiles(config.render_files().into_iter().collect());
-    replace_text(&mut files, "steerdns.toml", "builtin = \"regions\"", "databases = [\"countries.mmdb\"]");
+    replace_text(
+        &mut files,
+        "steerdns.toml",
+        "[geoip]",
+        "[geoip]\nbuiltin = \"countries\"\ndatabases = [\"countries.mmdb\"]",
+    );
     files
 }
 
@@ -189,12 +195,15 @@ fn every_check_is_valid_with_and_without_a_fleet() {
 }
 
 #[test]
-fn check_that_is_too_slow_without_voting_is_rejected_with_the_settings_of_init() {
+fn check_that_is_too_slow_without_voting_is_rejected_with_the_derived_settings() {
     let mut files = init_files("http");
     let settings = ["interval = \"500ms\"", "timeout = \"2.2s\""];
-    for setting in settings {
-        replace_text(&mut files, CLUSTERS_FILE, setting, "");
-    }
+    replace_text(
+        &mut files,
+        CLUSTERS_FILE,
+        "[check.play]",
+        "[check.play]\ninterval = \"1s\"\ntimeout = \"2.5s\"",
+    );
     for fleet in ["", FLEET] {
         files.append("steerdns.toml", fleet);
         let error = files.load().err().unwrap();

@@ -39,7 +39,7 @@ fn copy_example() -> TempDir {
     for file in files {
         fs::copy(root.join(file), directory.path().join(file)).unwrap();
     }
-    replace_in_file(directory.path(), "steerdns.toml", "builtin = \"regions\"", "builtin = \"countries\"");
+    replace_in_file(directory.path(), "steerdns.toml", "\n[geoip]\n", "\n[geoip]\nbuiltin = \"countries\"\n");
     directory
 }
 
@@ -67,7 +67,7 @@ fn small_example_repo() -> TempDir {
 fn with_small_geoip(directory: TempDir) -> TempDir {
     fs::write(directory.path().join("geoip/small.mmdb"), countries::build_database()).unwrap();
     let server = fs::read_to_string(directory.path().join("steerdns.toml")).unwrap();
-    let server = server.replace("builtin = \"countries\"", "databases = [\"geoip/small.mmdb\"]");
+    let server = server.replace("\n[geoip]\n", "\n[geoip]\ndatabases = [\"geoip/small.mmdb\"]\n");
     fs::write(directory.path().join("steerdns.toml"), server).unwrap();
     directory
 }
@@ -147,7 +147,7 @@ fn uncommitted_edit_is_compared_with_the_last_commit() {
         "ns1       A      192.0.2.53",
         "ns1       A      192.0.2.54\nnew A 192.0.2.99",
     );
-    replace_in_file(dir, SERVICES_FILE, "ttl = \"20s\"                 # how", "ttl = \"30s\"   # how");
+    replace_in_file(dir, SERVICES_FILE, "[service.ingest]", "[service.ingest]\nttl = \"30s\"");
     let output = run_diff(dir, &[]);
     let report = stdout_text(&output);
     assert!(output.status.success());
@@ -157,7 +157,7 @@ fn uncommitted_edit_is_compared_with_the_last_commit() {
         "                AU ",
         "  + new.live.example.com. A: 3600 192.0.2.99",
         "  ~ ns1.live.example.com. A: 3600 192.0.2.53 -> 3600 192.0.2.54",
-        "  ~ ingest.live.example.com.: ttl 20s -> ttl 30s",
+        "  ~ ingest.live.example.com.: ttl 5s -> ttl 30s",
         "  ~ jkt: override down",
     ];
     lines.iter().for_each(|line| assert!(report.contains(line), "`{line}` is not in:\n{report}"));
@@ -209,8 +209,8 @@ fn thresholds_set_the_exit_status_and_broken_guarantees_are_listed() {
     replace_in_file(
         dir,
         SERVICES_FILE,
-        "ttl = \"20s\"                 # how",
-        "ttl = \"2s\"\ndetect_within = \"20s\"   # how",
+        "[service.ingest]",
+        "[service.ingest]\nttl = \"2s\"\ndetect_within = \"20s\"",
     );
     let output = run_diff(dir, &["--fail-if-broken"]);
     assert_eq!(output.status.code(), Some(1));
@@ -371,7 +371,7 @@ fn symlinks_in_config_paths_are_followed_within_a_commit() {
     let link = external.path().join("etc");
     symlink(dir, &link).unwrap();
     let server = fs::read_to_string(dir.join("steerdns.toml")).unwrap();
-    let via_link = server.replace("zones = \"zones\"", &format!("zones = {:?}", link.join("zones")));
+    let via_link = format!("zones = {:?}\n{server}", link.join("zones"));
     assert_ne!(via_link, server);
     fs::write(dir.join("steerdns.toml"), via_link).unwrap();
     run_git(dir, &["commit", "--quiet", "-am", "by a link"]);
@@ -478,6 +478,26 @@ fn unchanged_serial_of_a_zone_with_secondaries_is_reported() {
     replace_in_file(dir, ZONE_FILE, "2025010101", "2025010102");
     let report = stdout_text(&run_diff(dir, &[]));
     assert!(!report.contains("serial") && report.contains("*.docs.live.example.com. A"), "{report}");
+}
+
+#[test]
+fn adopting_an_edition_lists_every_default_that_changes() {
+    let directory = with_small_geoip(copy_example());
+    replace_in_file(directory.path(), "steerdns.toml", "edition = 2", "edition = 1");
+    let repo = init_repo(directory);
+    replace_in_file(repo.path(), "steerdns.toml", "edition = 1", "edition = 2");
+    let output = run_diff(repo.path(), &["--fail-if-broken"]);
+    let report = stdout_text(&output);
+    assert!(output.status.success(), "{report}");
+    for line in [
+        "  ~ edition: 1 -> 2",
+        "  ~ reload.losses: tell -> hold",
+        "  ~ play.live.example.com.: ttl 20s -> ttl 5s",
+        "  ~ sin: ramp 30s",
+        "  ~ edge: interval 1s, timeout 2.5s, rise 5 -> interval 500ms, timeout 2.2s, rise 10",
+    ] {
+        assert!(report.contains(line), "`{line}` is not in:\n{report}");
+    }
 }
 
 #[test]

@@ -594,3 +594,22 @@ fn untrusted_connections_are_rejected_with_one_log_line() {
     assert_eq!(fetch_status(&foreign)["fleet"]["servers"].as_array().unwrap().len(), 1);
     wait_until("the fleet is still connected", || fetch_status(&fleet.servers[0])["fleet"]["alone"] == false);
 }
+
+#[test]
+fn member_that_reloads_into_another_edition_is_reported() {
+    let fleet = TestFleet::start(2, "");
+    let editions = || {
+        let status = fetch_status(&fleet.servers[0]);
+        [0, 1].map(|index| status["fleet"]["servers"][index]["edition"].as_u64())
+    };
+    wait_until("both editions are known", || editions() == [Some(1); 2]);
+    let config = std::fs::read_to_string(fleet.config_path(2)).unwrap();
+    std::fs::write(fleet.config_path(2), format!("edition = 2\n{config}")).unwrap();
+    fleet.servers[1].cli_stdout(&["reload"]);
+    wait_until("the difference is reported", || {
+        let differ = fetch_status(&fleet.servers[0])["fleet"]["differ"].take();
+        editions() == [Some(1), Some(2)] && differ.as_array().unwrap().contains(&json!("files"))
+    });
+    let table = fleet.servers[0].cli_stdout(&["status", "--fleet", "--format", "text"]);
+    assert!(table.contains("differs (edition 2)"), "{table}");
+}

@@ -164,7 +164,7 @@ fn serve_imported(imported: Result<ImportOutput, Vec<Diagnostic>>) -> (SimServer
     let mut texts = MemoryFiles::default();
     files.iter().for_each(|(path, text)| texts.insert(path.to_str().unwrap(), text));
     let server = files.iter().find(|(path, _)| path.ends_with("steerdns.toml")).unwrap().0.to_str().unwrap();
-    texts.append(server, "\n[geoip]\ndatabases = [\"countries.mmdb\"]\n");
+    texts.append(server, "\n[geoip]\nbuiltin = \"countries\"\ndatabases = [\"countries.mmdb\"]\n");
     let dump: String = files.iter().map(|(path, text)| format!("=== {}\n{text}", path.display())).collect();
     let mut sim = SimServer::start(&texts).unwrap_or_else(|errors| panic!("{errors}\n{dump}"));
     sim.bring_all_up();

@@ -83,13 +83,15 @@ fn check_notes_a_configuration_that_does_not_select_a_geoip_table() {
     let (code, output) =
         run_init(dir.path(), &format!("{ZONE_FLAG} --cluster iad=192.0.2.1 --cluster sjc=192.0.2.2"));
     assert_eq!(code, 0, "{output}");
-    let old_config = read_file(dir.path(), "steerdns.toml").replace("builtin = \"regions\"\n", "");
+    let old_config = read_file(dir.path(), "steerdns.toml").replace("edition = 2", "");
     fs::write(dir.path().join("steerdns.toml"), old_config).unwrap();
     let diagnostics = check_diagnostics(dir.path());
     assert!(
         matches!(&diagnostics[..], [note] if note.contains("note: ") && note.contains("builtin = \"regions\"")),
         "{diagnostics:?}"
     );
+    let summary = run_steerdns(&["check"], &dir.path().join("steerdns.toml")).stdout;
+    assert!(String::from_utf8(summary).unwrap().contains("\nedition 1 ("));
 }
 
 #[test]
@@ -116,7 +118,7 @@ fn five_cities_from_flags_serve_each_client_from_the_nearest() {
             && output.ends_with("  ns2.live.example.com.  A     203.0.113.53\n"),
         "{output}"
     );
-    assert!(read_file(dir.path(), "steerdns.toml").contains("[reload]\nlosses = \"hold\""));
+    assert!(read_file(dir.path(), "steerdns.toml").contains("\nedition = 2 "));
     assert_eq!(read_file(dir.path(), ".gitignore"), "/state/\n");
     assert_check_is_clean(dir.path());
     let server = ServerProcess::start(&dir.path().join("steerdns.toml"));
@@ -212,8 +214,7 @@ fn the_port_selects_a_check_that_accepts_any_response_unless_a_path_is_given() {
         let check = clusters.lines().skip_while(|line| !line.starts_with("[check.")).skip(1);
         let check = check.take_while(|line| !line.is_empty()).filter(|line| !line.starts_with("host"));
         let check: Vec<_> = check.map(|line| line.split('#').next().unwrap().trim()).collect();
-        let keys = [keys, &["interval = \"500ms\"", "timeout = \"2.2s\"", "rise = 10"][..]].concat();
-        assert_eq!((check[0], &check[1..]), (&*format!("kind = \"{kind}\""), &keys[..]), "{flags}");
+        assert_eq!((check[0], &check[1..]), (&*format!("kind = \"{kind}\""), keys), "{flags}");
     };
     std::thread::scope(|scope| cases.into_iter().for_each(|case| _ = scope.spawn(move || run(case))));
 }

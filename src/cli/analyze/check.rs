@@ -11,6 +11,7 @@ use steerdns_config::diagnostic::render;
 use steerdns_config::diagnostic::{Diagnostic, Severity};
 use steerdns_config::server::ServerConfig;
 use steerdns_config::text::wording::format_count;
+use steerdns_core::base::edition::Edition;
 use steerdns_core::observability::alert::evaluate::stale_measurement_conditions;
 use steerdns_core::observability::alert::message::format_rfc3339;
 use steerdns_io::clock::unix_now;
@@ -187,7 +188,15 @@ fn format_summary(loaded: &LoadedConfig) -> String {
         format_count(nodes, "node"),
         format_count(targets.count(), "probe target"),
     ];
-    let mut lines = vec![counts.join(", ")];
+    let edition = match loaded.server.edition {
+        Edition::LATEST => format!("edition {}", Edition::LATEST),
+        older => format!(
+            "edition {older} (for better defaults, set `edition = {}` in steerdns.toml and preview the change \
+             with `steerdns diff`)",
+            Edition::LATEST
+        ),
+    };
+    let mut lines = vec![counts.join(", "), edition];
     lines.extend(StoredNodes::read(&loaded.server.state).describe(plan));
     for database in &loaded.geo_data.databases {
         let metadata = database.info();

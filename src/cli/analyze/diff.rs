@@ -20,6 +20,7 @@ use crate::cli::support::control_client::ControlClient;
 use crate::cli::{ConfigArgs, print_stdout, report_failure};
 use steerdns_config::diagnostic::render;
 use steerdns_config::read::{FileSystem, parent_directory};
+use steerdns_config::server::{RemovalPolicy, ServerConfig};
 use steerdns_config::validate::ValidatedConfig;
 use steerdns_core::authority::dynamic::DynamicZones;
 use steerdns_core::authority::impact::baseline::{DemandModel, ImpactBaseline};
@@ -31,6 +32,7 @@ use steerdns_core::dns::zone::record::Record;
 use steerdns_core::health::check::leaf_checks;
 use steerdns_core::health::detection_bound::DetectionBound;
 use steerdns_core::observability::expectation::spec::Expectation;
+use steerdns_core::topology::geo::embedded::BuiltinTable;
 use steerdns_core::topology::geo::location_table::LocationTable;
 use steerdns_io::load::disk::local_file_system;
 use steerdns_io::load::{ConfigLoader, LoadedConfig};
@@ -81,6 +83,8 @@ struct ConfigVersion {
     simulation: SimulationBaseline,
     /// The server's state directory.
     state_dir: PathBuf,
+    /// The edition, and the settings of steerdns.toml whose defaults depend on it.
+    settings: BTreeMap<&'static str, String>,
     /// A message for each expectation that fails.
     failed_expectations: Vec<String>,
     /// The query of each expectation, with its domain name.
@@ -124,6 +128,7 @@ impl DiffArgs {
             change.broken.extend(self.find_regressions(&old, &new));
         }
         let notes = live.map(|live| apply_live_state(&mut change, live, [&old, &new], &weights));
+        change.compare_settings(&old.settings, &new.settings);
         change.broken.extend(new.removed_expectations(&old));
         if old.plan.accepts_updates() {
             // This works only where the server's state directory is available, as on a nameserver.
@@ -367,11 +372,23 @@ impl ConfigVersion {
             locations,
             zones,
             simulation,
+            settings: describe_settings(&server),
             state_dir: server.state,
             failed_expectations,
             expectation_queries: queries,
         })
     }
+}
+
+fn describe_settings(server: &ServerConfig) -> BTreeMap<&'static str, String> {
+    let table = server.geoip.active_builtin_table();
+    let table = BuiltinTable::ALL.into_iter().find(|(_, candidate)| Some(*candidate) == table);
+    let losses = RemovalPolicy::ALL.into_iter().find(|(_, policy)| *policy == server.reload.removal_policy);
+    BTreeMap::from([
+        ("edition", server.edition.to_string()),
+        ("geoip.builtin", table.map_or("unused", |(keyword, _)| keyword).into()),
+        ("reload.losses", losses.map_or("", |(keyword, _)| keyword).into()),
+    ])
 }
 
 /// Recomputes `change`, the predicted effect of going from the `old` to the `new` configuration with all

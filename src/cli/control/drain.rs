@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde_json::json;
 
-use super::drain_wait::{AwaitedOverride, wait_until_safe_to_stop};
+use super::drain_wait::{AwaitedOverride, BrowserCaches, wait_until_safe_to_stop};
 use super::overrides::{SetOverrideArgs, format_override};
 use crate::cli::support::control_client::{ControlClient, extract_outcome};
 use crate::cli::{encode_query, report_failure};
@@ -33,6 +33,9 @@ pub(crate) struct DrainArgs {
     /// limit]
     #[arg(long, value_name = "DURATION", requires = "wait", value_parser = parse_timeout)]
     timeout: Option<Duration>,
+    /// With --wait, do not wait the extra minute for which browsers cache DNS answers
+    #[arg(long, requires = "wait")]
+    ignore_browsers: bool,
 }
 
 impl DrainArgs {
@@ -47,11 +50,12 @@ impl DrainArgs {
             Ok(status) => !status.fleet.is_null(),
             Err(message) => return report_failure(message),
         };
+        let browsers = if self.ignore_browsers { BrowserCaches::Ignore } else { BrowserCaches::Await };
         let mut awaited = Vec::new();
         let status =
             self.set.for_each_target(|target| match self.ensure_override(target, verdict, is_in_fleet) {
                 Ok(entry) => {
-                    awaited.push(AwaitedOverride::from_status(&entry));
+                    awaited.push(AwaitedOverride::from_status(&entry, browsers));
                     ExitCode::SUCCESS
                 }
                 Err(message) => report_failure(message),

@@ -18,6 +18,13 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the server may be unreachable, which is enough for a restart.
 const RECONNECT_PERIOD: Duration = Duration::from_secs(30);
 
+/// Whether to wait for the DNS caches of browsers, if the server's edition does.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum BrowserCaches {
+    Await,
+    Ignore,
+}
+
 /// An override whose nodes the operator wants to stop.
 pub(super) struct AwaitedOverride {
     target: String,
@@ -25,6 +32,7 @@ pub(super) struct AwaitedOverride {
     /// The scheduled start, if any.
     begins: Option<String>,
     is_fleet_wide: bool,
+    browsers: BrowserCaches,
     /// The progress that was last printed, without its countdown.
     printed: Option<DrainProgress>,
 }
@@ -32,12 +40,13 @@ pub(super) struct AwaitedOverride {
 impl AwaitedOverride {
     /// Starts tracking `entry`, a `drain` or `down` override that `--wait` waits for. Copies the fields that
     /// identify it in later replies from the server.
-    pub(super) fn from_status(entry: &OverrideStatus) -> AwaitedOverride {
+    pub(super) fn from_status(entry: &OverrideStatus, browsers: BrowserCaches) -> AwaitedOverride {
         AwaitedOverride {
             target: entry.target.clone(),
             verdict: entry.verdict.clone(),
             begins: entry.begins.clone(),
             is_fleet_wide: entry.fleet,
+            browsers,
             printed: None,
         }
     }
@@ -81,6 +90,7 @@ impl AwaitedOverride {
         let current = Some(DrainProgress {
             caches_expire: String::new(),
             caches_expire_in_s: progress.caches_expire_in_s.min(1),
+            browser_caches_expire_in_s: progress.browser_caches_expire_in_s.min(1),
             ..progress.clone()
         });
         let has_changed = self.printed != current;
@@ -148,9 +158,16 @@ fn report_progress(
 ) -> Result<Vec<String>, String> {
     let mut remaining = Vec::new();
     for entry in awaited {
-        let progress = entry.find_progress(overrides)?;
-        let line = format!("{}: {}", entry.target, progress.describe(format_age));
-        if entry.record_progress(progress) {
+        let mut progress = entry.find_progress(overrides)?.clone();
+        progress.safe_to_stop |= entry.browsers == BrowserCaches::Ignore && progress.safe_except_for_browsers;
+        let mut line = format!("{}: {}", entry.target, progress.describe(format_age));
+        if !progress.safe_to_stop
+            && progress.safe_except_for_browsers
+            && progress.browser_caches_expire_in_s > 0
+        {
+            line += " (--ignore-browsers skips this wait)";
+        }
+        if entry.record_progress(&progress) {
             change.print_message(&line);
         }
         if !progress.safe_to_stop {

@@ -329,6 +329,12 @@ pub(crate) fn format_fleet_status(status: &Value, use_color: bool) -> String {
             None => String::new(),
         };
         let same = |key: &str| if server[key] == local[key] { "same" } else { "differs" }.to_owned();
+        let config = match server["edition"].as_u64() {
+            Some(edition @ 1..) if server["edition"] != local["edition"] => {
+                format!("differs (edition {edition})")
+            }
+            _ => same("files"),
+        };
         let clock_offset_secs = server["clock_ahead_s"].as_f64().unwrap_or_default();
         rows.push(vec![
             json_str(server, "server").into(),
@@ -336,7 +342,7 @@ pub(crate) fn format_fleet_status(status: &Value, use_color: bool) -> String {
             reachability,
             changes,
             short_commit_id(json_str(server, "commit")).into(),
-            same("files"),
+            config,
             same("geoip"),
             format!("{clock_offset_secs:+.1}s"),
             json_str(server, "version").into(),

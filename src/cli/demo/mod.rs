@@ -168,7 +168,7 @@ fn print_welcome(server: &Server, demo_dir: &DemoDir, is_first: bool, player: Op
          Commands for this terminal:\n\
          \x20 kill sin-1      Stop a node, so that it refuses connections (`kill gru` stops the São Paulo cluster)\n\
          \x20 freeze sin-1    Freeze a node, so that it accepts connections but never responds\n\
-         \x20 revive sin-1    Restore a killed or frozen node\n\
+         \x20 revive sin-1    Restore a killed or frozen node; its clients return over 30 seconds\n\
          \x20 learn           Use access logs to detect a slow route from Perth, then reroute the affected clients\n\
          \x20 nodes           List all nodes\n\
          \x20 quit            Stop the demo\n\n\

@@ -28,7 +28,8 @@ pub(super) fn render_clusters_toml(config: &OutputConfig, banner: &str) -> Strin
          # --- Health checks ----------------------------------------------------------------------------------\n\n"
     );
     config.checks.iter().for_each(|check| out += &render_check(check));
-    out += "# --- Clusters (`place` is [latitude, longitude]) ----------------------------------------------------\n\n";
+    out += "# --- Clusters (`place` is [latitude, longitude]) ----------------------------------------------------\n\
+            # The source configuration has no slow start. Remove `ramp` to return clients gradually after a failure.\n\n";
     config.clusters.iter().for_each(|cluster| out += &render_cluster(cluster));
     out += "# --- Routing policies -------------------------------------------------------------------------------\n\
             # Clients that match no rule get the nearest cluster. Nested lists are ordered by distance.\n\
@@ -76,12 +77,12 @@ pub(super) fn render_zone_toml(
 
 /// Renders the steerdns.toml that an import generates, with `banner` in its header comment. `databases` holds
 /// the path of each GeoIP database of the old nameserver, and whether it exists on this machine. If one
-/// exists, the built-in country table stays off, so that clients are located as before.
+/// exists, no built-in table is used, so that clients are located as before.
 pub(super) fn render_server_toml(databases: &[(PathBuf, bool)], banner: &str) -> String {
     let mut out = format!(
         "# Server configuration. {banner}\n# Run `steerdns check` to validate it.\n\n\
-         listen = [\"127.0.0.1:5300\", \"[::1]:5300\"]   # for testing; in production, use public addresses and port 53\n\
-         zones = \"zones\"\nstate = \"state\"\n\n"
+         edition = 2\n\
+         listen = [\"127.0.0.1:5300\", \"[::1]:5300\"]   # for testing; in production, use public addresses and port 53\n\n"
     );
     let paths = |wanted: bool| {
         let paths = databases.iter().filter(move |(_, exists)| *exists == wanted);
@@ -91,13 +92,14 @@ pub(super) fn render_server_toml(databases: &[(PathBuf, bool)], banner: &str) ->
         )
     };
     if databases.iter().any(|(_, exists)| *exists) {
-        write!(out, "[geoip]\ndatabases = {}\n\n", paths(true)).expect("writing to a String cannot fail");
+        out += "[geoip]\nbuiltin = \"countries\"   # use only the databases; remove this line to fill their gaps\n";
+        write!(out, "databases = {}\n\n", paths(true)).expect("writing to a String cannot fail");
     } else if !databases.is_empty() {
         let missing = paths(false).replace('\n', "\n# ");
         write!(
             out,
             "# The GeoIP database that the source configuration uses was not found.\n\
-             # steerdns uses the built-in country table instead.\n\
+             # steerdns uses the built-in region table instead.\n\
              # [geoip]\n\
              # databases = {missing}\n\n"
         )
@@ -211,6 +213,7 @@ fn render_cluster(cluster: &OutputCluster) -> String {
     if *min_nodes > 1 {
         write_key_value(&mut out, "min_nodes", &min_nodes.to_string());
     }
+    write_key_value(&mut out, "ramp", "\"0s\"");
     match &nodes[..] {
         [node] if node.target.is_some() => render_override(node)
             .into_iter()

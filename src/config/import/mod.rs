@@ -204,7 +204,7 @@ pub fn import_config(
             format_value(&path.to_string_lossy())
         );
         let hint = "copy the database to this machine and add it to `databases` under `[geoip]` in \
-             steerdns.toml; alternatively, set `builtin = \"regions\"`, which covers the \
+             steerdns.toml; until then, the built-in table is used, which covers the \
              subdivisions of some countries but has no ASN data (see docs/geoip.md)";
         diagnostics.push(global_warning(message).with_hint(hint));
     }

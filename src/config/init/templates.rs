@@ -10,15 +10,12 @@ use super::input::kind_for_port;
 use super::{CommentLanguage, InitCluster, InitConfig, InitLocation, InitNameserver, InitService};
 use crate::clusters::location::{format_city, format_point};
 use crate::text::duration::format_duration;
-use steerdns_core::health::detection_bound::{SHORT_TTL, SHORT_TTL_INTERVAL, SHORT_TTL_TIMEOUT};
+use steerdns_core::base::edition::Edition;
 
 /// The column at which trailing comments start.
 const COMMENT_COLUMN: usize = 36;
 /// Placeholder nameserver addresses, used if the operator gives none (RFC 5737).
 const EXAMPLE_NS_ADDRESSES: [Ipv4Addr; 2] = [Ipv4Addr::new(192, 0, 2, 53), Ipv4Addr::new(203, 0, 113, 53)];
-/// The `rise` that goes with [`SHORT_TTL_INTERVAL`], so that a node must still pass its probes for about 5 s
-/// before it returns to rotation.
-const SHORT_TTL_RISE: u32 = 10;
 /// The `detect_within` of a service with a stream check: 6.9 s for the default timing, plus 2 s for a fleet.
 const STREAM_DETECT_WITHIN: Duration = Duration::from_secs(9);
 
@@ -53,16 +50,13 @@ impl InitConfig {
         let comments = self.comments();
         let lines = [
             format!("# {}\n", comments.server),
+            append_comment(format!("edition = {}", Edition::LATEST), comments.edition),
             append_comment(format!("listen = {}", format_toml_list(&self.listen)), comments.listen),
             append_comment(format!("state = {}", format_toml_string(self.state)), comments.state),
             append_comment("nsid = \"ns1\"", comments.nsid),
             append_comment("\n[admin]", comments.admin),
-            format!("listen = {}\n\n[reload]", format_toml_string(self.admin)),
-            append_comment("losses = \"hold\"", comments.removals),
-            format!(
-                "\n# {}\n[geoip]\nbuiltin = \"regions\"\n# databases = [\"/var/lib/GeoIP/GeoLite2-City.mmdb\"]",
-                comments.geoip
-            ),
+            format!("listen = {}", format_toml_string(self.admin)),
+            format!("\n# {}\n[geoip]\n# databases = [\"/var/lib/GeoIP/GeoLite2-City.mmdb\"]", comments.geoip),
             format!("\n# {}\n# [alert.to.oncall]", comments.alert),
             "# kind = \"alertmanager\"\n# url = \"http://127.0.0.1:9093\"\n".into(),
         ];
@@ -116,13 +110,6 @@ impl InitConfig {
         }
         if service.path.is_none() && matches!(kind, "https" | "tls" | "rtmps") {
             lines.push(append_comment("verify = false", comments.any_certificate));
-        }
-        if !service.has_stream_check() {
-            lines.extend([
-                append_comment(format_duration_key("interval", SHORT_TTL_INTERVAL), comments.interval),
-                append_comment(format_duration_key("timeout", SHORT_TTL_TIMEOUT), comments.timeout),
-                append_comment(format!("rise = {SHORT_TTL_RISE}"), comments.rise),
-            ]);
         }
         lines.join("\n") + "\n"
     }
@@ -187,8 +174,7 @@ impl InitConfig {
         for service in &self.services {
             let key = if service.name == "@" { format_toml_string("@") } else { service.name.clone() };
             let header = append_comment(format!("[service.{key}]"), &self.service_fqdn(service));
-            let ttl = append_comment(format_duration_key("ttl", SHORT_TTL), comments.ttl);
-            text += &format!("\n{header}\ncheck = \"{}\"\n{ttl}\n", service.check_key());
+            text += &format!("\n{header}\ncheck = \"{}\"\n", service.check_key());
             if service.has_stream_check() {
                 let detect_within = format_duration_key("detect_within", STREAM_DETECT_WITHIN);
                 text += &format!("{}\n", append_comment(detect_within, comments.detect_within));

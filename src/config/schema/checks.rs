@@ -63,8 +63,8 @@ pub(super) static CHECK: TableSchema = TableSchema::new(&[
         "interval",
         Duration("100ms", "1h"),
         "1s",
-        "Time between regular probes. Decrease this to detect failures sooner. If the health check sets \
-         `publish`, the default is `10s`.",
+        "Time between regular probes. Edition 2 [shortens the default](health.md#default-timing) to meet the \
+         TTL, to `500ms` for a TTL of 5 seconds. If the health check sets `publish`, the default is `10s`.",
     )
     .for_kinds(PROBE_KINDS),
     optional_key(
@@ -73,7 +73,7 @@ pub(super) static CHECK: TableSchema = TableSchema::new(&[
         "2.5s",
         "Upper limit for the probe timeout, which adapts to each address's usual response time. Increase \
          this limit if healthy nodes are marked suspect. If the health check sets `publish`, the default \
-         is `3.5s`.",
+         is `3.5s`. Edition 2 shortens the default of other checks to `2.2s` if the TTL requires it.",
     )
     .for_kinds(PROBE_KINDS),
     optional_key(
@@ -89,7 +89,7 @@ pub(super) static CHECK: TableSchema = TableSchema::new(&[
         Integer(1, 100),
         "5",
         "Number of consecutive successful probes before a node is marked up. If the health check sets \
-         `publish`, the default is 2.",
+         `publish`, the default is 2. If edition 2 shortens `interval`, this default increases in proportion.",
     )
     .for_kinds(PROBE_KINDS),
     optional_key(

@@ -29,6 +29,7 @@ steerdns schema live.example.com.toml >zones/zone.schema.json    # applies to al
 
 ```toml
 #:schema ./steerdns.schema.json
+edition = 2
 listen = [\"127.0.0.1:5300\"]
 ```
 ";

@@ -223,7 +223,7 @@ pub enum RemovalPolicy {
 
 impl RemovalPolicy {
     /// All variants, with their keywords in steerdns.toml.
-    pub(crate) const ALL: [(&str, RemovalPolicy); 2] =
+    pub const ALL: [(&str, RemovalPolicy); 2] =
         [("tell", RemovalPolicy::Alert), ("hold", RemovalPolicy::Hold)];
 }
 

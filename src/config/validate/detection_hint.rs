@@ -6,10 +6,10 @@ use crate::text::duration::format_duration;
 use steerdns_core::health::check::{CheckKind, HealthCheck};
 use steerdns_core::health::detection_bound::{DetectionBound, SHORT_TTL_INTERVAL, SHORT_TTL_TIMEOUT};
 
-/// Suggested durations are multiples of a tenth of a second.
-const STEP: Duration = Duration::from_millis(100);
-/// The shortest `interval` that a hint suggests.
-const INTERVAL_MIN: Duration = Duration::from_millis(200);
+/// Suggested and derived durations are multiples of a tenth of a second.
+pub(super) const STEP: Duration = Duration::from_millis(100);
+/// The shortest `interval` that is suggested or derived.
+pub(super) const INTERVAL_MIN: Duration = Duration::from_millis(200);
 /// The shortest `timeout` that a hint suggests, and only for nearby nodes.
 const TIMEOUT_MIN: Duration = Duration::from_millis(500);
 /// The lowest `fall` that a hint suggests, because packet loss removes healthy nodes below it.
@@ -55,7 +55,7 @@ fn suggest_one_key(check: &HealthCheck, limit: Duration) -> Option<String> {
 
 /// Returns a hint that suggests new values for several settings of the health `check` so that it detects a
 /// failure within `limit`: a short interval, with the longest timeout that still meets `limit`. For a TTL of
-/// 5 s, these are the settings that `steerdns init` writes. Returns `None` if no values work, or if the
+/// 5 s, these are the settings that edition 2 derives. Returns `None` if no values work, or if the
 /// probes are too costly to run that often.
 fn suggest_several_keys(check: &HealthCheck, limit: Duration) -> Option<String> {
     if !has_quick_probes(&check.kind) {
@@ -90,7 +90,7 @@ fn suggest_several_keys(check: &HealthCheck, limit: Duration) -> Option<String> 
 
 /// Returns whether a probe is quick and cheap enough to run several times a second. It is not if it transfers
 /// a stream or runs a command.
-fn has_quick_probes(kind: &CheckKind) -> bool {
+pub(super) fn has_quick_probes(kind: &CheckKind) -> bool {
     match kind {
         _ if kind.publishes_stream() => false,
         CheckKind::Rtmp(rtmp) | CheckKind::Rtmps(rtmp, _) => rtmp.play.is_none(),
@@ -101,7 +101,7 @@ fn has_quick_probes(kind: &CheckKind) -> bool {
 
 /// Returns whether the health `check` detects a failed node within `limit` in the worst case, not counting
 /// the time for the result to reach other nameservers.
-fn meets_limit(check: &HealthCheck, limit: Duration) -> bool {
+pub(super) fn meets_limit(check: &HealthCheck, limit: Duration) -> bool {
     DetectionBound::worst_case(check).total() <= limit
 }
 

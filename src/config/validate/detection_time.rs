@@ -1,6 +1,5 @@
 //! Verifies the detection bound: a silent node failure must be detected within one TTL.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,7 +10,7 @@ use super::services::{ResolvedService, format_service_name};
 use crate::diagnostic::Diagnostic;
 use crate::text::duration::format_duration;
 use crate::text::wording::format_count;
-use steerdns_core::health::check::{HealthCheck, leaf_checks};
+use steerdns_core::health::check::HealthCheck;
 use steerdns_core::health::detection_bound::DetectionBound;
 use steerdns_core::health::quorum::MAX_VOTE_PROPAGATION;
 use steerdns_core::topology::cluster::Inventory;
@@ -29,27 +28,25 @@ pub(super) fn check_detection_times(
     services: &[ResolvedService<'_>],
     diagnostics: &mut Vec<Diagnostic>,
 ) {
-    // In a fleet, the failure must also reach the other nameservers.
-    let gossip_delay = if config.server.fleet.is_some() { MAX_VOTE_PROPAGATION } else { Duration::ZERO };
+    let gossip_delay = gossip_delay(config);
     for service in services {
-        let Some(policy) = service.policy_index.map(|index| &policies.all[index].policy) else { continue };
         // The bound applies to services, not to the cluster names that `expose` generates.
-        if config.has_syntax_errors(service.zone_index) || service.raw.is_exposed {
+        if config.has_syntax_errors(service.zone_index)
+            || service.raw.is_exposed
+            || service.policy_index.is_none()
+        {
             continue;
         }
-        let clusters = policy.clusters.iter().copied().chain(service.fallback());
-        let used: BTreeSet<_> = match (service.check, &service.raw.check) {
-            (Some(check), _) => BTreeSet::from([check]),
-            // The service names an unknown check, which is reported elsewhere.
-            (None, Some(_)) => BTreeSet::new(),
-            (None, None) => clusters.filter_map(|id| inventory.cluster(id).check).collect(),
-        };
-        let probing: BTreeSet<_> = used.into_iter().flat_map(|check| leaf_checks(checks, check)).collect();
-        for check in probing {
+        for check in service.probing_checks(inventory, checks, policies) {
             diagnostics.extend(check_detection_bound(service, &checks[usize::from(check.0)], gossip_delay));
         }
         diagnostics.extend(lint_long_ttl(service));
     }
+}
+
+/// Returns the time that a failure needs to reach the other nameservers of the fleet, if any.
+pub(super) fn gossip_delay(config: &ParsedConfig) -> Duration {
+    if config.server.fleet.is_some() { MAX_VOTE_PROPAGATION } else { Duration::ZERO }
 }
 
 /// Returns a warning if the TTL of a service (steered DNS name) is long, because caches may send clients to a

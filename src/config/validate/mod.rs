@@ -14,6 +14,7 @@
 //! dynamic           keys and clusters of dynamic zones; clusters whose nodes come from dynamic updates
 //! discovery         clusters whose nodes come from an inventory, and the services that use them
 //! coverage          whether each service's policy has clusters, addresses and checks
+//! derived_timing    the timing of health checks that omit it, from the TTLs of their services
 //! detection_time    whether failures are detected within one TTL
 //! detection_hint    health check settings that would detect them in time
 //! probes            check names in a node's `probe`; one probe port shared by several services
@@ -58,6 +59,7 @@ mod acme;
 mod check_secrets;
 mod checks;
 mod coverage;
+mod derived_timing;
 mod detection_hint;
 mod detection_time;
 mod discovery;
@@ -131,11 +133,12 @@ pub(crate) fn validate_config(
     let key_index = ids::KeyIndex::new(&config.clusters);
     let mut inventory = build_inventory(&config.clusters, &key_index, diagnostics);
     discovery::complete_inventories(&config, &mut inventory, diagnostics);
-    let checks = checks::resolve_checks(&config, &key_index, diagnostics);
+    let mut checks = checks::resolve_checks(&config, &key_index, diagnostics);
     let balance = resolve_balance_config(&config.clusters, diagnostics);
     let policies = policies::PolicyTable::resolve(&config, &key_index, diagnostics);
     let services = services::resolve_services(&config, &key_index, &policies, diagnostics);
     coverage::check_coverage(&config, &key_index, &inventory, &policies, &services, diagnostics);
+    derived_timing::derive_check_timing(&config, &inventory, &mut checks, &policies, &services);
     detection_time::check_detection_times(&config, &inventory, &checks, &policies, &services, diagnostics);
     probes::check_probe_overrides(
         &config,
@@ -281,6 +284,7 @@ fn build_server_settings(
 ) -> input::AuthoritySettings {
     let rrl = &server.rrl;
     input::AuthoritySettings {
+        edition: server.edition,
         nsid: server.nsid.as_deref().unwrap_or_default().as_bytes().into(),
         version: VERSION.into(),
         commit: None,

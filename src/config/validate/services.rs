@@ -1,5 +1,8 @@
 //! Resolves the names in services to IDs, and reports conflicts with the zone's records.
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
 use hashbrown::HashMap;
 
 use super::ids::KeyIndex;
@@ -11,10 +14,11 @@ use crate::zone_config::{RawAllDown, RawService};
 use crate::zonefile::rdata::type_mnemonic;
 use steerdns_core::dns::wire::name::Name;
 use steerdns_core::dns::zone::record::rtype;
+use steerdns_core::health::check::{HealthCheck, leaf_checks};
 use steerdns_core::steering::rules::PolicyId;
 use steerdns_core::steering::service::{AllDownAction, Ipv6Mode, Service};
 use steerdns_core::steering::svcb_srv::BindingRecords;
-use steerdns_core::topology::cluster::{CheckId, ClusterId};
+use steerdns_core::topology::cluster::{CheckId, ClusterId, Inventory};
 
 /// A service with its policy, check and fallback resolved.
 pub(super) struct ResolvedService<'w> {
@@ -75,6 +79,30 @@ impl ResolvedService<'_> {
     /// down, or `None` if its `all_down` setting does not name one.
     pub(super) fn fallback(&self) -> Option<ClusterId> {
         self.all_down?.fallback_cluster()
+    }
+
+    /// Returns the checks that probe this service's nodes, with composite checks replaced by their members.
+    pub(super) fn probing_checks(
+        &self,
+        inventory: &Inventory,
+        checks: &[Arc<HealthCheck>],
+        policies: &PolicyTable<'_>,
+    ) -> BTreeSet<CheckId> {
+        let used: BTreeSet<CheckId> = match (self.check, &self.raw.check) {
+            (Some(check), _) => BTreeSet::from([check]),
+            // The service names an unknown check, which is reported elsewhere.
+            (None, Some(_)) => BTreeSet::new(),
+            (None, None) => {
+                let clusters =
+                    self.policy_index.iter().flat_map(|index| &policies.all[*index].policy.clusters);
+                clusters
+                    .copied()
+                    .chain(self.fallback())
+                    .filter_map(|id| inventory.cluster(id).check)
+                    .collect()
+            }
+        };
+        used.into_iter().flat_map(|check| leaf_checks(checks, check)).collect()
     }
 }
 

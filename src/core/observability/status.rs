@@ -300,6 +300,8 @@ pub struct NameserverStatus {
     pub lacks: u64,
     /// The commit of the nameserver's configuration.
     pub commit: Option<String>,
+    /// The edition of the nameserver's configuration, or 0 if it is unknown.
+    pub edition: u8,
     /// The digest of the nameserver's configuration.
     pub files: String,
     /// The digest of the nameserver's databases.

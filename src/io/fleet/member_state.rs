@@ -12,6 +12,7 @@ use super::key_election::KeyVotes;
 use super::notification_log::{
     DELIVERY_PROGRESS_KEY, DeliveryProgress, NOTIFICATION_KEY_PREFIX, NotificationRecords,
 };
+use steerdns_core::base::edition::Edition;
 use steerdns_core::health::failback::{FailbackRecord, FailbackRecords, PoolName};
 use steerdns_core::health::quorum::{ClusterVotes, VotesByCluster};
 use steerdns_core::observability::eviction::claim::{EvictionClaim, EvictionClaims, EvictionKey};
@@ -40,6 +41,9 @@ pub struct MemberSummary {
     pub version: String,
     /// The git commit of the configuration.
     pub commit: Option<String>,
+    /// The edition of the configuration; 0 until the server has reported. Releases without editions send none.
+    #[serde(default = "first_edition")]
+    pub edition: u8,
     /// A digest of the configuration, except for zone records, which are represented by their serials.
     pub files: String,
     /// A digest of the GeoIP databases and geofeeds.
@@ -53,6 +57,10 @@ pub struct MemberSummary {
     pub verdicts: String,
     /// A digest of the dynamic records and ACME challenges; empty in legacy releases.
     pub records: String,
+}
+
+fn first_edition() -> u8 {
+    Edition::V1.number()
 }
 
 /// What a server publishes for peers that start with an empty state directory or need DNSSEC keys.
@@ -160,5 +168,17 @@ impl MemberState {
             }
             _ => {}
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn summary_of_a_release_without_editions_is_in_edition_1() {
+        let mut state = MemberState::default();
+        state.apply_value(SUMMARY_KEY, r#"{"version": "steerdns 0.1.0", "files": "0123"}"#);
+        assert_eq!((state.summary.edition, &*state.summary.files), (1, "0123"));
     }
 }

@@ -51,6 +51,15 @@ mod tests {
     use super::*;
 
     #[test]
+    fn another_edition_parses_the_same_text_again() {
+        let cache = ClustersParseCache::default();
+        let source = Arc::new(SourceFile { path: "clusters.toml".into(), text: "[cluster.sin]".into() });
+        let has_slow_start =
+            |edition| !cache.get_or_parse(&source, edition, &mut Vec::new()).clusters[0].slow_start.is_zero();
+        assert_eq!([Edition::V1, Edition::V2, Edition::V1].map(has_slow_start), [false, true, false]);
+    }
+
+    #[test]
     fn unchanged_text_is_parsed_once_but_reports_diagnostics_each_time() {
         let cache = ClustersParseCache::default();
         let read = |path: &str, text: &str| {

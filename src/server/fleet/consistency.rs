@@ -118,6 +118,7 @@ impl Fleet {
         let facts = MemberSummary {
             version: plan.settings.version.clone(),
             commit: snapshot.commit.as_ref().map(ToString::to_string),
+            edition: plan.settings.edition.number(),
             files: format!("{config_hash:016x}"),
             geoip: format!("{:016x}", stable_digest([format!("{geoip:?}").as_bytes()])),
             databases: databases.collect(),

@@ -135,6 +135,6 @@ fn only_a_failure_detected_after_the_ttl_counts_as_a_missed_deadline() {
         let line = text.lines().find_map(|line| line.strip_prefix("steerdns_promises_broken_total "));
         line.unwrap().parse::<u64>().unwrap()
     };
-    assert_eq!(missed_after(19, "sin"), 0);
-    assert_eq!(missed_after(21, "fra"), 1);
+    assert_eq!(missed_after(4, "sin"), 0);
+    assert_eq!(missed_after(6, "fra"), 1);
 }

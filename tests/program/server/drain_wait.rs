@@ -76,11 +76,13 @@ fn wait_returns_after_caches_have_expired_and_the_last_client_has_left() {
     let started = Instant::now();
     let mut drain = WaitingCommand::start(&server, &["drain", "sin-1"]);
     drain.wait_for_line("caches may return the node for 5s, until 20");
-    drain.wait_for_line("sin/sin-1: caches have expired; 17 clients connected");
+    drain.wait_for_line(
+        "sin/sin-1: resolver caches have expired, but browsers may use the nodes for another ",
+    );
     assert!(started.elapsed() >= Duration::from_secs(5), "caches had not expired");
     wait_until("`status` shows the progress", || {
         let status = server.cli_stdout(&["status", "--format", "text"]);
-        status.contains("kernel (caches have expired; 17 clients connected)")
+        status.contains("kernel (resolver caches have expired") && status.contains("; 17 clients connected)")
     });
     connections.store(1, Ordering::SeqCst);
     drain.wait_for_line("sin/sin-1: safe to stop");
@@ -90,6 +92,20 @@ fn wait_returns_after_caches_have_expired_and_the_last_client_has_left() {
     repeated.wait_for_line("keeping the existing override: sin/sin-1");
     assert_eq!(repeated.finish().0, Some(0));
     assert!(fetch_status(&server)["overrides"][0]["age_s"].as_u64().unwrap() >= 5);
+}
+
+#[test]
+fn edition_2_waits_for_browsers_unless_they_are_ignored() {
+    let fixture = ServerFixture::new();
+    let server_toml = std::fs::read_to_string(fixture.config_path()).unwrap();
+    fixture.write_file("steerdns.toml", &format!("edition = 2\n{server_toml}"));
+    let server = fixture.start_warm_server();
+    let mut waiting = WaitingCommand::start(&server, &["drain", "sin-1"]);
+    waiting.wait_for_line("(--ignore-browsers skips this wait)");
+    let mut ignoring = WaitingCommand::start(&server, &["drain", "sin-1", "--ignore-browsers"]);
+    ignoring.wait_for_line("sin/sin-1: safe to stop unless viewers use browsers");
+    assert_eq!(ignoring.finish().0, Some(0));
+    assert_eq!(waiting.child.try_wait().unwrap(), None);
 }
 
 #[test]

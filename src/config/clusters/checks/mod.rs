@@ -57,6 +57,15 @@ pub struct RawCheck {
     pub secrets: CheckSecretFiles,
     /// The members of a composite check; `None` for a check that sends its own probes.
     pub composite: Option<RawComposite>,
+    pub(crate) explicit_timing: ExplicitTiming,
+}
+
+/// Which timing keys a check sets. Edition 2 derives the others during validation.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ExplicitTiming {
+    pub(crate) has_interval: bool,
+    pub(crate) has_timeout: bool,
+    pub(crate) has_rise: bool,
 }
 
 /// The value of a check's `kind` key.
@@ -159,6 +168,11 @@ pub(crate) fn parse_check(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnos
     // A composite check has no timing keys. It gets the defaults, which are never used.
     let mut empty_table = value.empty_table();
     let timing = if composite.is_some() { &mut empty_table } else { &mut table };
+    let explicit_timing = ExplicitTiming {
+        has_interval: timing.peek("interval").is_some(),
+        has_timeout: timing.peek("timeout").is_some(),
+        has_rise: timing.peek("rise").is_some(),
+    };
     let check = HealthCheck {
         key: key.value.clone(),
         kind,
@@ -185,7 +199,7 @@ pub(crate) fn parse_check(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnos
         secrets: CheckSecrets::default(),
     };
     table.finish(diagnostics);
-    Some(RawCheck { key, check, roots, secrets, composite })
+    Some(RawCheck { key, check, roots, secrets, composite, explicit_timing })
 }
 
 /// Takes a health check's `port`, or returns the default for its kind (such as HTTP or DNS). Returns `None`

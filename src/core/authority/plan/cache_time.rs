@@ -5,7 +5,12 @@ use std::time::Duration;
 
 use super::{Plan, RouteRole, ServiceRoute};
 use crate::dns::wire::qname::QueryName;
-use crate::topology::cluster::ClusterId;
+use crate::health::check::{CheckKind, leaf_checks};
+use crate::topology::cluster::{CheckId, ClusterId};
+
+/// How long Chromium caches an answer, however little of its TTL remains.
+const BROWSER_CACHE_TIME: Duration = Duration::from_secs(60);
+const RTMP_PORT: u16 = 1935;
 
 impl ServiceRoute {
     /// Returns how long DNS caches can still return one of this service's nodes after it has left rotation.
@@ -25,6 +30,33 @@ impl Plan {
     pub fn max_ttl_for_cluster(&self, id: ClusterId) -> Duration {
         let routes = self.distinct_routes().filter(self.route_filter_for_cluster(id));
         routes.map(ServiceRoute::cache_time).max().unwrap_or_default()
+    }
+
+    /// Returns how long browsers can use a node of the cluster after it has left rotation, or zero if they
+    /// cannot use any of its services. A browser may get an answer just before it expires from its resolver.
+    pub(crate) fn browser_cache_time_for_cluster(&self, id: ClusterId) -> Duration {
+        let cluster = self.inventory.cluster(id);
+        let routes = self.distinct_routes().filter(self.route_filter_for_cluster(id));
+        let routes = routes.filter(|route| {
+            self.pool_kind(route).effective_check(cluster).is_none_or(|check| self.may_serve_browsers(check))
+        });
+        routes.map(|route| route.cache_time() + BROWSER_CACHE_TIME).max().unwrap_or_default()
+    }
+
+    /// Returns `false` only if the check shows which protocols a service uses, and browsers support none.
+    fn may_serve_browsers(&self, check: CheckId) -> bool {
+        let supported = leaf_checks(&self.checks, check).into_iter().filter_map(|id| {
+            let check = &self.checks[usize::from(id.0)];
+            match check.kind {
+                CheckKind::Icmp(_) | CheckKind::Exec(_) | CheckKind::Agent => None,
+                CheckKind::Rtmp(_) | CheckKind::Rtmps(..) | CheckKind::Srt(_) | CheckKind::Dns(_) => {
+                    Some(false)
+                }
+                CheckKind::Tcp => Some(check.port != RTMP_PORT),
+                _ => Some(true),
+            }
+        });
+        supported.reduce(|a, b| a || b).unwrap_or(true)
     }
 
     /// Returns whether Content Steering can send video players to the cluster, which needs a hostname for it:

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use super::access::AdminAccess;
 use super::dynamic::DynamicZoneConfig;
 use super::zones::SecondariesConfig;
+use crate::base::edition::Edition;
 use crate::dns::dnssec::signer::SigningPolicy;
 use crate::dns::wire::cookie::CookieSecrets;
 use crate::dns::wire::name::Name;
@@ -87,6 +88,8 @@ pub struct ServiceInput {
 /// Identity, limits and access settings of the server.
 #[derive(Clone, Debug, Default)]
 pub struct AuthoritySettings {
+    /// The edition of the configuration.
+    pub edition: Edition,
     /// The server's identifier for NSID, `id.server` and `hostname.bind`; empty if it is not disclosed.
     pub nsid: Box<[u8]>,
     /// The answer to `version.bind`.

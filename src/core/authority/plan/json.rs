@@ -8,6 +8,7 @@ use serde_json::{Map as Object, Value, json};
 use super::input::GitCommit;
 use super::zones::ServedZone;
 use super::{Plan, RoutingMap};
+use crate::base::edition::Edition;
 use crate::health::check::{CheckKind, HealthCheck};
 use crate::steering::rules::{ClientMatch, Policy, PolicyRule, RuleOrder};
 use crate::steering::service::{AllDownAction, Ipv6Mode, Service};
@@ -19,7 +20,7 @@ impl Plan {
     /// clusters and client-to-cluster maps, and the git `commit` that it was loaded from.
     pub fn to_json(&self, commit: Option<&GitCommit>) -> Value {
         let list = |values: Vec<Value>| Value::Array(values);
-        json!({
+        let mut json = json!({
             "commit": commit.map(|commit| json!({
                 "id": &*commit.id, "modified": commit.is_modified,
             })),
@@ -29,7 +30,12 @@ impl Plan {
             "checks": list(self.checks.iter().map(|check| self.check_to_json(check)).collect()),
             "clusters": list(self.inventory.clusters.iter().map(|cluster| self.cluster_to_json(cluster)).collect()),
             "maps": list(self.maps.iter().map(|map| self.map_to_json(map)).collect()),
-        })
+        });
+        // Fleet members compare a digest of this JSON, and releases without editions are in edition 1.
+        if self.settings.edition > Edition::V1 {
+            json["edition"] = self.settings.edition.number().into();
+        }
+        json
     }
 
     /// Returns the configured names of `clusters`, in the same order.

@@ -29,7 +29,11 @@ pub struct DrainProgress {
     pub clients: Option<u64>,
     /// The nodes whose health check should read a client count but does not, unless they stay down.
     pub uncounted: Vec<String>,
-    /// Whether nothing remains.
+    /// The seconds until the DNS caches of browsers expire; 0 if browsers cannot use the nodes' services.
+    pub browser_caches_expire_in_s: u64,
+    /// Whether nothing remains but the caches of browsers.
+    pub safe_except_for_browsers: bool,
+    /// Whether nothing remains. Edition 1 does not wait for the caches of browsers.
     pub safe_to_stop: bool,
 }
 
@@ -38,8 +42,10 @@ impl DrainProgress {
     /// expired and the nodes are safe to stop. `format_seconds` formats a duration.
     pub fn describe(&self, format_seconds: fn(u64) -> String) -> String {
         let mut parts = Vec::new();
+        let is_cached_by_browsers = self.browser_caches_expire_in_s > 0;
         if self.safe_to_stop {
-            parts.push("safe to stop".to_owned());
+            let condition = if is_cached_by_browsers { " unless viewers use browsers" } else { "" };
+            parts.push(format!("safe to stop{condition}"));
         }
         parts.push(if !self.in_rotation.is_empty() {
             self.describe_rotation()
@@ -53,6 +59,9 @@ impl DrainProgress {
             };
             let remaining = format_seconds(self.caches_expire_in_s);
             format!("{event} within {remaining}, by {}", humanize_rfc3339(&self.caches_expire))
+        } else if is_cached_by_browsers {
+            let remaining = format_seconds(self.browser_caches_expire_in_s);
+            format!("resolver caches have expired, but browsers may use the nodes for another {remaining}")
         } else {
             "caches have expired".to_owned()
         });
@@ -62,7 +71,11 @@ impl DrainProgress {
                 "cannot read the number of clients connected to {}",
                 format_names(&self.uncounted)
             ));
-        } else if !self.safe_to_stop && self.caches_expire_in_s == 0 && self.clients == Some(0) {
+        } else if !self.safe_to_stop
+            && !is_cached_by_browsers
+            && self.caches_expire_in_s == 0
+            && self.clients == Some(0)
+        {
             parts.push("confirming that no clients remain".to_owned());
         }
         parts.join("; ")
@@ -125,6 +138,15 @@ mod tests {
         assert_eq!(
             describe(DrainProgress { clients: Some(0), safe_to_stop: true, ..DrainProgress::default() }),
             "safe to stop; caches have expired; 0 clients connected"
+        );
+        assert_eq!(
+            describe(DrainProgress {
+                browser_caches_expire_in_s: 60,
+                safe_to_stop: true,
+                ..DrainProgress::default()
+            }),
+            "safe to stop unless viewers use browsers; resolver caches have expired, but browsers may use the \
+             nodes for another 60s"
         );
     }
 }

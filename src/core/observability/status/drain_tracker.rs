@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use super::DrainProgress;
 use crate::authority::impact::last_resort::find_last_resort_clusters;
 use crate::authority::snapshot::{ClusterPools, Snapshot, TargetState};
+use crate::base::edition::Edition;
 use crate::health::overrides::RuntimeOverride;
 use crate::health::verdict::Verdict;
 use crate::observability::alert::message::format_rfc3339;
@@ -76,6 +77,8 @@ struct DrainHistory {
     served_until: Instant,
     /// The longest TTL since the override started. A reload does not shorten the TTL of cached answers.
     max_ttl: Duration,
+    /// The same for the caches of browsers.
+    browser_cache_time: Duration,
     /// Whether the override last selected only nodes of dynamic zones, which may deregister while they drain.
     has_only_dynamic_nodes: bool,
 }
@@ -85,6 +88,7 @@ struct DrainHistory {
 struct NodeSurvey {
     /// The longest TTL of the nodes' services.
     max_ttl: Duration,
+    browser_cache_time: Duration,
     /// When Content Steering starts to move players off the nodes, and how long that takes.
     steering: Option<(Instant, Duration)>,
     in_rotation: Vec<String>,
@@ -129,6 +133,7 @@ impl DrainTracker {
                 // The previous run may have returned the nodes until it stopped.
                 served_until: runtime.since.max(self.started),
                 max_ttl: Duration::ZERO,
+                browser_cache_time: Duration::ZERO,
                 has_only_dynamic_nodes: false,
             });
             let inventory = &snapshot.plan.inventory;
@@ -147,8 +152,9 @@ impl DrainTracker {
             }
             if is_active {
                 history.max_ttl = history.max_ttl.max(survey.max_ttl);
+                history.browser_cache_time = history.browser_cache_time.max(survey.browser_cache_time);
             } else {
-                history.max_ttl = survey.max_ttl;
+                (history.max_ttl, history.browser_cache_time) = (survey.max_ttl, survey.browser_cache_time);
                 survey.in_rotation.clear();
             }
             let pending_servers = (inputs.pending_servers)(runtime);
@@ -168,7 +174,7 @@ impl DrainTracker {
 /// its nodes were in DNS responses, and `survey` holds their current state. `pending_servers` names the other
 /// nameservers that have not confirmed the override.
 fn build_progress(
-    DrainInputs { now, unix_now, .. }: DrainInputs<'_>,
+    DrainInputs { snapshot, now, unix_now, .. }: DrainInputs<'_>,
     runtime: &RuntimeOverride,
     history: &DrainHistory,
     survey: NodeSurvey,
@@ -182,9 +188,13 @@ fn build_progress(
     let unix_expiry =
         (unix_now + remaining).saturating_sub(now.saturating_duration_since(expiry) + CLOCK_READ_SKEW);
     // Clients can connect until caches expire, so only a count that was read after that proves anything.
-    let is_idle = survey.clients.unwrap_or(0) == 0
-        && survey.uncounted.is_empty()
-        && now >= expiry + survey.max_count_age;
+    let is_idle = survey.clients.unwrap_or(0) == 0 && survey.uncounted.is_empty() && !history.was_served;
+    let is_idle_after = |expiry: Instant| is_idle && now >= expiry + survey.max_count_age;
+    let browser_expiry =
+        (!history.browser_cache_time.is_zero()).then(|| removed_at + history.browser_cache_time);
+    let awaited_browser_expiry = browser_expiry.filter(|_| snapshot.plan.settings.edition >= Edition::V2);
+    let safe_except_for_browsers = is_idle_after(expiry);
+    let safe_to_stop = safe_except_for_browsers && awaited_browser_expiry.is_none_or(is_idle_after);
     DrainProgress {
         cache_time_s: ceil_secs(history.max_ttl.max(steering_time)),
         content_steering: steering_time > history.max_ttl,
@@ -194,7 +204,10 @@ fn build_progress(
         pending_servers,
         clients: survey.clients,
         uncounted: survey.uncounted,
-        safe_to_stop: is_idle && !history.was_served,
+        browser_caches_expire_in_s: browser_expiry
+            .map_or(0, |end| ceil_secs(end.saturating_duration_since(now))),
+        safe_except_for_browsers,
+        safe_to_stop,
     }
 }
 
@@ -217,6 +230,7 @@ impl NodeSurvey {
             return;
         }
         self.max_ttl = self.max_ttl.max(max_ttl);
+        self.browser_cache_time = self.browser_cache_time.max(plan.browser_cache_time_for_cluster(id));
         let mut selected_count = 0;
         for (index, node) in cluster.nodes.iter().enumerate() {
             if !runtime.target.matches_node(cluster, node) {

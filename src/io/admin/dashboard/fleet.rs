@@ -66,6 +66,9 @@ fn list_differences(server: &NameserverStatus, local: &NameserverStatus, fleet: 
     if server.lacks > 0 {
         differences.push(format!("behind by {}", format_count(server.lacks, "change", "changes")));
     }
+    if server.edition != 0 && server.edition != local.edition {
+        differences.push(format!("edition {}", server.edition));
+    }
     for (what, theirs, ours) in [
         ("files", &server.files, &local.files),
         ("databases", &server.geoip, &local.geoip),

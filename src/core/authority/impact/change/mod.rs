@@ -4,7 +4,7 @@
 //! ```text
 //! moves     which clients move between which clusters, by country and autonomous system
 //! answer    how clients move when the clusters in their answer change
-//! objects   which records, services, clusters and DNSSEC settings are added, removed or changed
+//! objects   which records, services, clusters, checks and settings are added, removed or changed
 //! text      formats the report as text and Markdown
 //! ```
 
@@ -58,6 +58,10 @@ pub struct ChangeReport {
     pub services: Vec<ObjectChange>,
     /// Changed clusters and nodes.
     pub clusters: Vec<ObjectChange>,
+    /// Changed health checks.
+    pub checks: Vec<ObjectChange>,
+    /// Changed server settings. See [`ChangeReport::compare_settings`].
+    pub settings: Vec<ObjectChange>,
     /// Zones whose DNSSEC signing is enabled, disabled or changed.
     pub signing: Vec<ObjectChange>,
     /// Guarantees that the change violates: names that had answers, serials that must increase, N-1, the
@@ -204,6 +208,8 @@ impl ChangeReport {
             services: [objects::diff_services(before, after), objects::diff_dynamic_settings(before, after)]
                 .concat(),
             clusters: objects::diff_clusters(before, after),
+            checks: objects::diff_checks(before, after),
+            settings: Vec::new(),
             signing: objects::diff_dnssec_settings(before, after),
             broken,
         };
@@ -215,6 +221,15 @@ impl ChangeReport {
         change
     }
 
+    /// Adds the differences between the old and the new values of server settings, which a plan does not
+    /// contain. Each map goes from a key to its value.
+    pub fn compare_settings(&mut self, before: &BTreeMap<&str, String>, after: &BTreeMap<&str, String>) {
+        let [old, new] = [before, after].map(|settings| {
+            settings.iter().map(|(key, value)| (key.to_string(), vec![value.clone()])).collect()
+        });
+        self.settings = objects::diff_details(&old, &new, String::clone);
+    }
+
     /// Returns the group of services for which the configuration change moves the largest share of clients to
     /// another cluster, weighted by queries if those are known. Returns `None` if no client moves.
     pub fn most_moved_group(&self) -> Option<&ServiceMoves> {
@@ -224,13 +239,15 @@ impl ChangeReport {
     }
 
     /// Returns whether the configuration change has no visible effect: it moves no clients, and changes no
-    /// records, services, clusters or DNSSEC settings.
+    /// records, services, clusters, checks or settings.
     pub fn is_empty(&self) -> bool {
-        let ChangeReport { moves, records, services, clusters, signing, broken, .. } = self;
+        let ChangeReport { moves, records, services, clusters, checks, settings, signing, broken, .. } = self;
         moves.is_empty()
             && records.is_empty()
             && services.is_empty()
             && clusters.is_empty()
+            && checks.is_empty()
+            && settings.is_empty()
             && signing.is_empty()
             && broken.is_empty()
     }

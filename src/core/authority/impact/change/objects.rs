@@ -1,4 +1,4 @@
-//! Finds records, services, clusters and signing settings that were added, removed or changed.
+//! Finds records, services, clusters, checks and signing settings that were added, removed or changed.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -13,6 +13,7 @@ use crate::dns::zone::denial::DenialMethod;
 use crate::dns::zone::lookup::LookupResult;
 use crate::dns::zone::record::{Record, rtype};
 use crate::dns::zone::version::is_newer_serial;
+use crate::health::check::{CheckKind, HealthCheck};
 use crate::steering::service::{AllDownAction, Ipv6Mode};
 use crate::topology::cluster::{Cluster, FailbackMode, Inventory, IpFamily, Node, NodeOrigin};
 use crate::topology::discovery::DiscoverySource;
@@ -210,6 +211,7 @@ fn describe_clusters(inventory: &Inventory) -> BTreeMap<String, Vec<String>> {
             details.push(format!("inventory max {}", discovery.nodes_max));
         }
         details.extend((cluster.min_nodes > 1).then(|| format!("min_nodes {}", cluster.min_nodes)));
+        details.extend((!cluster.slow_start.is_zero()).then(|| format!("ramp {:?}", cluster.slow_start)));
         details.extend((cluster.failback == FailbackMode::Manual).then(|| "failback manual".into()));
         details.extend(
             cluster
@@ -237,6 +239,29 @@ fn describe_clusters(inventory: &Inventory) -> BTreeMap<String, Vec<String>> {
         std::iter::once((cluster.key.to_string(), cluster_details(cluster))).chain(nodes).collect::<Vec<_>>()
     });
     all.collect()
+}
+
+/// Returns the health checks whose kind, port or timing changed, by name.
+pub(super) fn diff_checks(before: &DiffSide<'_>, after: &DiffSide<'_>) -> Vec<ObjectChange> {
+    let [old, new] = [before, after].map(|side| {
+        side.snapshot.plan.checks.iter().map(|check| (check.key.to_string(), describe_check(check))).collect()
+    });
+    diff_details(&old, &new, String::clone)
+}
+
+fn describe_check(check: &HealthCheck) -> Vec<String> {
+    if let CheckKind::Composite(composite) = &check.kind {
+        return vec![format!("at least {} of {} checks", composite.min_up, composite.components.len())];
+    }
+    let mut details = vec![format!("kind {}", check.kind.as_str())];
+    details.extend((check.port != 0).then(|| format!("port {}", check.port)));
+    details.extend([
+        format!("interval {:?}", check.interval),
+        format!("timeout {:?}", check.timeout),
+        format!("fall {}", check.fall),
+        format!("rise {}", check.rise),
+    ]);
+    details
 }
 
 /// Returns the zones whose DNS UPDATE permissions (`[dynamic]`) differ between the configurations `before`
@@ -282,7 +307,7 @@ fn find_keyword<T: Copy + PartialEq>(keywords: &[(&'static str, T)], value: T) -
 /// Compares old and new configuration objects, each given as a key and a list of its settings as strings.
 /// Returns the added, removed and modified objects with only the strings that differ. `label` formats a key
 /// for display.
-fn diff_details<K: Ord>(
+pub(super) fn diff_details<K: Ord>(
     old: &BTreeMap<K, Vec<String>>,
     new: &BTreeMap<K, Vec<String>>,
     label: impl Fn(&K) -> String,

@@ -49,6 +49,8 @@ impl ChangeReport {
             (self.records.len(), "RRset changed", "RRsets changed"),
             (self.services.len(), "service changed", "services changed"),
             (self.clusters.len(), "cluster or node changed", "clusters or nodes changed"),
+            (self.checks.len(), "health check changed", "health checks changed"),
+            (self.settings.len(), "server setting changed", "server settings changed"),
             (self.signing.len(), "zone with DNSSEC changes", "zones with DNSSEC changes"),
             (self.broken.len(), "guarantee BROKEN", "guarantees BROKEN"),
         ];
@@ -182,12 +184,14 @@ impl ChangeReport {
     }
 
     /// Returns the nonempty lists of objects that the configuration change affects, each with its title in
-    /// the report: records, services, clusters and nodes, or DNSSEC.
+    /// the report.
     fn change_sections(&self) -> impl Iterator<Item = (&'static str, &[ObjectChange])> {
         let all = [
+            ("server settings", &self.settings),
             ("records", &self.records),
             ("services", &self.services),
             ("clusters and nodes", &self.clusters),
+            ("health checks", &self.checks),
             ("DNSSEC", &self.signing),
         ];
         all.into_iter().map(|(title, changes)| (title, &**changes)).filter(|(_, changes)| !changes.is_empty())

@@ -1,0 +1,101 @@
+//! Derives the timing keys that a health check omits from the TTLs of the services that use it (edition 2).
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::detection_hint::{INTERVAL_MIN, STEP, has_quick_probes, meets_limit};
+use super::detection_time::gossip_delay;
+use super::parsed_config::ParsedConfig;
+use super::policies::PolicyTable;
+use super::services::ResolvedService;
+use crate::clusters::checks::ExplicitTiming;
+use crate::zone_config::RawService;
+use steerdns_core::base::edition::Edition;
+use steerdns_core::health::check::{CheckKind, HealthCheck};
+use steerdns_core::health::detection_bound::{SHORT_TTL_INTERVAL, SHORT_TTL_TIMEOUT};
+use steerdns_core::topology::cluster::Inventory;
+
+/// The detection times, on one nameserver, that the services of a health check call for.
+#[derive(Clone, Copy)]
+struct DetectionLimits {
+    /// The time that meets the TTL even in a fleet.
+    goal: Duration,
+    /// The time above which the configuration is rejected.
+    required: Duration,
+}
+
+impl DetectionLimits {
+    fn new(service: &RawService, gossip_delay: Duration) -> DetectionLimits {
+        let ttl = Duration::from_secs(service.ttl_secs.value.into());
+        let required =
+            service.detect_within.as_ref().map_or(ttl, |limit| limit.value.saturating_sub(gossip_delay));
+        DetectionLimits { goal: ttl.saturating_sub(gossip_delay).min(required), required }
+    }
+
+    fn strictest(self, other: DetectionLimits) -> DetectionLimits {
+        DetectionLimits { goal: self.goal.min(other.goal), required: self.required.min(other.required) }
+    }
+}
+
+/// Speeds up each check whose default timing is too slow for one of its services. Checks that transfer a
+/// stream or run a command keep their defaults.
+pub(super) fn derive_check_timing(
+    config: &ParsedConfig,
+    inventory: &Inventory,
+    checks: &mut [Arc<HealthCheck>],
+    policies: &PolicyTable<'_>,
+    services: &[ResolvedService<'_>],
+) {
+    if config.server.edition < Edition::V2 {
+        return;
+    }
+    let mut limits_by_check: BTreeMap<usize, DetectionLimits> = BTreeMap::new();
+    for service in services.iter().filter(|service| !service.raw.is_exposed) {
+        let limits = DetectionLimits::new(service.raw, gossip_delay(config));
+        for id in service.probing_checks(inventory, checks, policies) {
+            let entry = limits_by_check.entry(usize::from(id.0)).or_insert(limits);
+            *entry = entry.strictest(limits);
+        }
+    }
+    for (index, limits) in limits_by_check {
+        if has_quick_probes(&checks[index].kind) {
+            let explicit = config.clusters.checks[index].explicit_timing;
+            checks[index] = Arc::new(fit_timing(&checks[index], explicit, limits));
+        }
+    }
+}
+
+/// Returns `check` with the slowest timing that meets the goal, but no faster than the timing for a 5 s TTL
+/// unless that is required and sufficient. The timeout never goes below [`SHORT_TTL_TIMEOUT`], because a
+/// shorter one removes distant and busy nodes.
+fn fit_timing(check: &HealthCheck, explicit: ExplicitTiming, limits: DetectionLimits) -> HealthCheck {
+    let with_timing = |interval: Duration, timeout: Duration| {
+        let interval = if explicit.has_interval { check.interval } else { interval };
+        // A node must pass its probes for as long as with the default interval before it returns.
+        let rise = (check.interval * check.rise).as_millis() / interval.as_millis();
+        HealthCheck {
+            interval,
+            timeout: if explicit.has_timeout { check.timeout } else { timeout },
+            rise: u32::try_from(rise).ok().filter(|_| !explicit.has_rise).unwrap_or(check.rise),
+            ..check.clone()
+        }
+    };
+    let defaults = HealthCheck::new("", CheckKind::Tcp, 0);
+    let shorter_intervals = count_down(defaults.interval, SHORT_TTL_INTERVAL)
+        .map(|interval| with_timing(interval, check.timeout));
+    let shorter_timeouts = count_down(defaults.timeout, SHORT_TTL_TIMEOUT)
+        .map(|timeout| with_timing(SHORT_TTL_INTERVAL, timeout));
+    let mut shortest_intervals =
+        count_down(SHORT_TTL_INTERVAL, INTERVAL_MIN).map(|interval| with_timing(interval, SHORT_TTL_TIMEOUT));
+    shorter_intervals
+        .chain(shorter_timeouts)
+        .find(|candidate| meets_limit(candidate, limits.goal))
+        .or_else(|| shortest_intervals.find(|candidate| meets_limit(candidate, limits.required)))
+        .unwrap_or_else(|| with_timing(SHORT_TTL_INTERVAL, SHORT_TTL_TIMEOUT))
+}
+
+/// Yields `start`, and then each [`STEP`] below it down to `min`.
+fn count_down(start: Duration, min: Duration) -> impl Iterator<Item = Duration> {
+    std::iter::successors(Some(start), move |value| value.checked_sub(STEP).filter(|next| *next >= min))
+}
