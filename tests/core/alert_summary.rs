@@ -119,8 +119,8 @@ fn headline_states_viewer_impact_and_what_is_down() {
                     network fault from a global outage, such as one caused by a bad release";
     assert_eq!(headline_after_failure(&["sin", "fra"]), expected);
     let ipv4_targets = [&ipv4_targets[..], &["fra/fra-1/192.0.2.21"]].concat();
-    let expected = "Clients of play.live.example.com can connect only over IPv6. No healthy nodes for \
-                    play.live.example.com over IPv4";
+    let expected = "Clients of play.live.example.com over IPv4 are routed to unhealthy nodes. No healthy \
+                    nodes for play.live.example.com over IPv4";
     assert_eq!(headline_after_failure(&ipv4_targets), expected);
 }
 

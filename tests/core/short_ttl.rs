@@ -9,8 +9,8 @@ use steerdns_core::health::check::{CheckKind, HealthCheck};
 use steerdns_core::health::detection_bound::MAX_PUBLICATION_DELAY;
 
 use crate::probing::{
-    FailureMode, HTTP_SEGMENTS, HTTPS_SEGMENTS, LossModel, ProbeSimulation, RTMP_HANDSHAKE_SEGMENTS, SimPath,
-    TCP_SEGMENTS,
+    FailureMode, HTTP_SEGMENTS, HTTPS_SEGMENTS, LossModel, PartialFault, ProbeSimulation,
+    RTMP_HANDSHAKE_SEGMENTS, SimPath, TCP_SEGMENTS,
 };
 use crate::support::sim_server::MemoryFiles;
 
@@ -132,6 +132,14 @@ fn heavy_packet_loss_on_a_long_path_is_not_taken_for_hung_workers() {
         assert_eq!(sim.removal_count, sim.failures.len() as u64, "{loss}");
         assert!(sim.removal_count <= 10, "{loss}: {}", sim.removal_count);
     }
+}
+
+#[test]
+fn hung_worker_is_detected_on_a_long_path() {
+    let mut sim = start_simulation(&init_check("https"), 1, 326, 0.0);
+    sim.set_partial_fault(0, Some(PartialFault::HungWorker(3)));
+    sim.run_for(Duration::from_secs(60));
+    assert!(sim.is_down(0));
 }
 
 #[test]

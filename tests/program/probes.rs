@@ -209,16 +209,16 @@ async fn silent_server_fails_at_the_deadline_and_the_layer_is_reported() {
 #[tokio::test]
 async fn connected_probe_may_outlast_the_connect_deadline() {
     /// Long enough that a brief machine stall does not exceed it.
-    const CONNECT_DEADLINE: Duration = Duration::from_secs(8);
+    const CONNECT_DEADLINE: Duration = Duration::from_secs(4);
     let slow = spawn_tcp_server(|mut stream| async move {
-        tokio::time::sleep(CONNECT_DEADLINE * 9 / 8).await;
+        tokio::time::sleep(CONNECT_DEADLINE * 2).await;
         let _ = stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n").await;
         discard_input(stream).await;
     });
     let (spec, kind) = (probe_spec(CheckKind::Tcp, slow.await), CheckKind::Http(default_http()));
     let spec = ProbeSpec {
         check: Arc::new(HealthCheck {
-            timeout: 2 * CONNECT_DEADLINE,
+            timeout: 4 * CONNECT_DEADLINE,
             ..health_check(kind, spec.probe_addr.port())
         }),
         ..spec

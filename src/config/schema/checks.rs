@@ -71,8 +71,8 @@ pub(super) static CHECK: TableSchema = TableSchema::new(&[
         "timeout",
         Duration("50ms", "1m"),
         "2.5s",
-        "Upper limit for the probe timeout, which adapts to each address's usual response time. Increase \
-         this limit if healthy nodes are marked suspect. If the health check sets `publish`, the default \
+        "Time that a node has to respond once it has accepted the connection. The time to connect adapts to \
+         each address, up to this limit. Increase this if busy or distant nodes are marked down. If the health check sets `publish`, the default \
          is `3.5s`. Edition 2 shortens the default of other checks to `2.2s` if the TTL requires it.",
     )
     .for_kinds(PROBE_KINDS),

@@ -33,6 +33,9 @@ const MOSTLY_FAILING_THRESHOLD: u32 = 10;
 const RECOVERY_STREAK: u32 = 60;
 /// How many timeouts each delayed probe among the last 64 excuses.
 const TIMEOUTS_PER_DELAY: u32 = 2;
+/// If two retransmissions exceed the timeout, this many of the last 64 probes must time out unexcused before
+/// any counts as an error. A few timeouts can precede the first delayed probe.
+const DISTANT_TIMEOUT_THRESHOLD: u32 = 10;
 /// The shortest delay that a retransmission causes, which is Linux's minimum retransmission timeout.
 const MIN_RETRANSMISSION_DELAY: Duration = Duration::from_millis(200);
 /// A partial failure that began within this time before this server became isolated may not be the target's
@@ -46,10 +49,12 @@ pub(crate) struct PartialFailureTracker {
     failure_bits: u32,
     /// One bit per recent regular probe, newest in bit 0: set if the probe failed with an error.
     error_bits: u32,
-    /// The same for probes that timed out after connecting.
-    timeout_bits: u32,
-    /// The same, over a longer window, for probes that could not connect or that succeeded late.
+    /// The same, for the last 64 probes, if the probe timed out after connecting.
+    timeout_bits: u64,
+    /// The same, for the last 64 probes, if the probe could not connect or succeeded late.
     delay_bits: u64,
+    /// Whether two retransmissions, each about as long as a typical probe, exceed the timeout.
+    is_distant: bool,
     /// How many regular probes `failure_bits` and `error_bits` cover, at most [`WINDOW_LEN`].
     sample_count: u32,
     /// When the probe of the last counted failure started.
@@ -107,6 +112,7 @@ impl RegularProbe<'_> {
         };
         match self.result {
             ProbeResult::Succeeded(latency) if is_delayed(*latency) => ProbeOutcome::Delayed,
+            ProbeResult::SucceededUntimed if is_delayed(elapsed) => ProbeOutcome::Delayed,
             ProbeResult::Failed(cause) if cause.layer == "connect" || !check.kind.is_session_based() => {
                 if elapsed >= self.timeout {
                     ProbeOutcome::Lost
@@ -181,7 +187,8 @@ impl PartialFailureTracker {
         let outcome = probe.classify(check);
         self.failure_bits = push_bit(self.failure_bits, cause.is_some());
         self.error_bits = push_bit(self.error_bits, outcome == ProbeOutcome::Error);
-        self.timeout_bits = push_bit(self.timeout_bits, outcome == ProbeOutcome::TimedOut);
+        self.timeout_bits = self.timeout_bits << 1 | u64::from(outcome == ProbeOutcome::TimedOut);
+        self.is_distant = probe.typical_duration.is_some_and(|typical| typical * 3 > check.timeout);
         let is_delayed = matches!(outcome, ProbeOutcome::Lost | ProbeOutcome::Delayed);
         self.delay_bits = self.delay_bits << 1 | u64::from(is_delayed);
         self.sample_count = (self.sample_count + 1).min(WINDOW_LEN);
@@ -199,7 +206,12 @@ impl PartialFailureTracker {
 
     /// Returns the number of recent timeouts that packet loss does not explain.
     fn hung_count(&self) -> u32 {
-        self.timeout_bits.count_ones().saturating_sub(TIMEOUTS_PER_DELAY * self.delay_bits.count_ones())
+        let unexcused =
+            |bits: u64| bits.count_ones().saturating_sub(TIMEOUTS_PER_DELAY * self.delay_bits.count_ones());
+        match self.is_distant && unexcused(self.timeout_bits) < DISTANT_TIMEOUT_THRESHOLD {
+            true => 0,
+            false => unexcused(self.timeout_bits & ((1 << WINDOW_LEN) - 1)),
+        }
     }
 
     /// Updates whether the probed address is partially failing (too many of its recent probes failed between
