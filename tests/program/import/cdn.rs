@@ -30,7 +30,7 @@ fn gdnsd_dync_becomes_external_targets() {
     assert_clusters_toml_contains(
         IMPORT_CASES[6],
         &[
-            "[cluster.cdn-a]\ntarget = \"play.cdn-a.example\"\n\n",
+            "[cluster.cdn-a]\ntarget = \"play.cdn-a.example\"\nramp = \"0s\"\n\n",
             "[policy.trial]\nclusters = [\"cdn-a\", \"new\"]\nshare = { cdn-a = 99, new = 1 }\n",
             "[policy.many]\nclusters = [\"one\", \"two\"]\nshare = { one = 99.9, two = 0.1 }\n",
         ],
