@@ -135,6 +135,39 @@ fn clients_of_a_failed_cluster_move_to_the_next_one() {
 }
 
 #[test]
+fn shares_and_rules_do_not_hide_the_added_latency() {
+    let added_ms = |policy: &str, kill: &str, to: &str| {
+        let clusters = CLUSTERS.replace("[policy.everywhere]\n", policy);
+        let impact = predict_impact(&small_plan(&clusters, SERVICES), &[kill], &[]);
+        let movement = single_service(&impact).moves.iter().find(|entry| entry.to.as_deref() == Some(to));
+        movement.unwrap().added_ms.unwrap().median
+    };
+    let plain = added_ms("[policy.everywhere]\nclusters = [\"sin\", \"fra\"]\n", "fra", "sin");
+    assert!(plain > 100.0, "{plain}");
+    // Amsterdam is the canary, and follows Singapore in the list of the other clients.
+    let canary =
+        CLUSTERS.replace("[52.37, 4.89]\nregion = \"europe\"", "[52.37, 4.89]").replace("asia", "europe");
+    let canary =
+        canary.replace("[policy.everywhere]\n", "[policy.everywhere]\nshare = { europe = 99, ams = 1 }\n");
+    let impact = predict_impact(&small_plan(&canary, SERVICES), &["fra"], &[]);
+    let with_canary = single_service(&impact).moves[0].added_ms.unwrap().median;
+    let rule = "[[policy.everywhere.rule]]\nfrom = { country = [\"DE\"] }\nprefer = [\"fra\", \"sin\"]\n";
+    for ms in [with_canary, added_ms(rule, "fra", "sin")] {
+        assert!((ms / plain - 1.0).abs() < 0.25, "{ms} ms instead of {plain} ms");
+    }
+}
+
+#[test]
+fn added_distance_follows_the_backbone() {
+    let clusters =
+        CLUSTERS.replace("[policy.everywhere]\n", "[policy.everywhere]\ndistance = \"backbone\"\n");
+    let impact = predict_impact(&small_plan(&clusters, SERVICES), &["sin"], &[]);
+    let movement = &single_service(&impact).moves[0];
+    let (ms, km) = (movement.added_ms.unwrap().median, movement.added_km.unwrap().median);
+    assert!((12_000.0..15_000.0).contains(&km) && (ms - km / 80.0).abs() < 0.01, "{ms} ms, {km} km");
+}
+
+#[test]
 fn failover_cluster_with_half_the_capacity_is_twice_as_full() {
     let impact = predict_impact(&small_plan(CLUSTERS, SERVICES), &["fra"], &[]);
     assert_eq!(single_service(&impact).moves[0].to.as_deref(), Some("ams"));

@@ -77,7 +77,7 @@ fn mark_up(sim: &mut SimServer, selector: &str) {
 fn chosen_cluster(sim: &SimServer, route: &ServiceRoute) -> String {
     let plan = &sim.snapshot.plan;
     let list = &plan.maps[usize::from(route.map)].policy_map.lists[0];
-    let located = ClientMapping { list, list_index: 0, slot: 5, scope_len: 0, prefix_len: 0 };
+    let located = ClientMapping { list, list_index: 0, slot: 5, node_slot: 5, scope_len: 0, prefix_len: 0 };
     let choice = sim.snapshot.choose_cluster(route, &located).unwrap();
     plan.inventory.cluster(choice.cluster).key.to_string()
 }

@@ -6,10 +6,10 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use steerdns_core::steering::distance::DistanceModel::{Backbone, GreatCircle};
 use steerdns_core::steering::learn::samples::SampleCollector;
 use steerdns_core::steering::learn::{LearnStats, LearnedRttTable, learn_rtt_table};
 use steerdns_core::steering::rank::rank_clusters;
-use steerdns_core::steering::ranker::estimate_rtt_ms;
 use steerdns_core::steering::rules::{Policy, RttSource, SpreadPrefixLen};
 use steerdns_core::topology::cluster::{Cluster, ClusterId, Inventory};
 use steerdns_core::topology::geo::location::{Country, GeoLocation, GeoPoint};
@@ -74,6 +74,7 @@ fn learn_with_detour(detour: DetourFn, bogus_one_in: usize) -> LearnedRttTable {
         generate_samples(detour, bogus_one_in, |_| true),
         &build_location_table(),
         &build_inventory(),
+        GreatCircle,
         1_000_000,
     )
 }
@@ -81,7 +82,7 @@ fn learn_with_detour(detour: DetourFn, bogus_one_in: usize) -> LearnedRttTable {
 /// Returns the round-trip time estimated from the distance.
 fn estimated_rtt_ms(city: usize, cluster: usize) -> f64 {
     let point = |(_, lat, lon): (&str, f64, f64)| GeoPoint::new(lat, lon).unwrap();
-    estimate_rtt_ms(point(CITIES[city]).distance_km(point(CLUSTERS[cluster])))
+    GreatCircle.estimate_rtt_ms(point(CITIES[city]).distance_km(point(CLUSTERS[cluster])))
 }
 
 /// Returns the city, carrier, network and cluster of each measured route. Half of the networks are measured.
@@ -131,6 +132,7 @@ fn preferred_clusters(table: &LearnedRttTable) -> Vec<[&'static str; 4]> {
         default_share: None,
         spread: SpreadPrefixLen::default(),
         ecs: true,
+        distance: GreatCircle,
         rtt_rows: table.rows.clone(),
         rtt_date: None,
         rtt_margin: Duration::from_millis(5),
@@ -193,7 +195,13 @@ fn carrier_with_a_slow_last_mile_stays_even_if_it_measured_only_one_cluster() {
         );
     }
     assert_eq!(
-        preferred_clusters(&learn_rtt_table(samples, &build_location_table(), &build_inventory(), 1000)),
+        preferred_clusters(&learn_rtt_table(
+            samples,
+            &build_location_table(),
+            &build_inventory(),
+            GreatCircle,
+            1000
+        )),
         NEAREST
     );
 }
@@ -210,7 +218,7 @@ fn one_network_of_a_large_carrier_does_not_move_the_others() {
     }
     // An RTT at the speed-of-light limit.
     samples.add_sample(network_address(0, 64503, 0).into(), ClusterId(1), 12_000, None);
-    let table = learn_rtt_table(samples, &build_location_table(), &build_inventory(), 1000);
+    let table = learn_rtt_table(samples, &build_location_table(), &build_inventory(), GreatCircle, 1000);
     assert!(table.rows.iter().all(|row| matches!(row.source, RttSource::Point(_))), "{:?}", table.rows);
 }
 
@@ -220,8 +228,13 @@ fn a_city_keeps_its_own_route_however_many_networks_its_carriers_have_elsewhere(
     // Put all cities in one country.
     locations.locations.iter_mut().skip(1).for_each(|location| location.country = Country::parse("MY"));
     let detour: DetourFn = |city, _, cluster, _| if (city, cluster) == (2, SIN) { 120.0 } else { 0.0 };
-    let LearnedRttTable { rows, .. } =
-        learn_rtt_table(generate_samples(detour, 0, |_| true), &locations, &build_inventory(), 1000);
+    let LearnedRttTable { rows, .. } = learn_rtt_table(
+        generate_samples(detour, 0, |_| true),
+        &locations,
+        &build_inventory(),
+        GreatCircle,
+        1000,
+    );
     let to_sin = rows
         .iter()
         .filter(|row| row.cluster == ClusterId(0))
@@ -278,7 +291,8 @@ fn faster_than_light_samples_indicate_a_proxy_or_a_wrong_location() {
         }
     }
     samples.add_sample([8, 8, 8, 8].into(), ClusterId(0), 1000, None);
-    let LearnedRttTable { stats, .. } = learn_rtt_table(samples, &locations, &inventory, 1_000_000);
+    let LearnedRttTable { stats, .. } =
+        learn_rtt_table(samples, &locations, &inventory, GreatCircle, 1_000_000);
     let expected = LearnStats {
         networks: 15,
         sampling_interval: 1,
@@ -292,6 +306,19 @@ fn faster_than_light_samples_indicate_a_proxy_or_a_wrong_location() {
 }
 
 #[test]
+fn unmeasured_cluster_is_estimated_with_the_distance_model() {
+    let mut inventory = build_inventory();
+    inventory.clusters.push(Cluster::new("jnb", GeoPoint::new(-26.2, 28.0).unwrap(), Vec::new()));
+    let [straight, backbone] = [GreatCircle, Backbone].map(|model| {
+        let samples = generate_samples(|_, _, _, _| 0.0, 0, |_| true);
+        let table = learn_rtt_table(samples, &build_location_table(), &inventory, model, 1000);
+        table.rows.iter().find(|row| row.cluster == ClusterId(3)).unwrap().ms
+    });
+    // Southeast Asia reaches Johannesburg through Europe.
+    assert!(straight < 230.0 && backbone > 300.0, "{straight} ms, {backbone} ms");
+}
+
+#[test]
 fn oversized_table_drops_carrier_rows_first() {
     let detour: DetourFn =
         |_, carrier, cluster, _| if (carrier, cluster) == (64501, SIN) { 80.0 } else { 0.0 };
@@ -300,6 +327,7 @@ fn oversized_table_drops_carrier_rows_first() {
             generate_samples(detour, 0, |_| true),
             &build_location_table(),
             &build_inventory(),
+            GreatCircle,
             rows_max,
         )
     };
@@ -375,7 +403,7 @@ fn daily_evening_detour_moves_only_its_carrier_once_each_direction_per_day() {
         recent.iter().for_each(|&(network, cluster, micros, timestamp)| {
             samples.add_sample(network.into(), cluster, micros, Some(timestamp))
         });
-        let next = preferred_clusters(&learn_rtt_table(samples, &locations, &inventory, 1000));
+        let next = preferred_clusters(&learn_rtt_table(samples, &locations, &inventory, GreatCircle, 1000));
         for (city, carrier) in (0..CITIES.len()).flat_map(|city| (0..4).map(move |carrier| (city, carrier))) {
             if next[city][carrier] != chosen[city][carrier] {
                 moves.push((city, carrier, next[city][carrier], f64::from(quarter % 96) / 4.0));

@@ -59,6 +59,7 @@ mod malformed_queries;
 mod many_services;
 mod master_files;
 mod no_effect;
+mod node_choice;
 mod override_preview;
 mod partial_failure_sim;
 mod partly_failing;

@@ -30,15 +30,28 @@ fn load_diagnostics(clusters: &str, service: &str) -> String {
 #[test]
 fn weight_too_small_for_a_slot_is_reported_with_the_minimum_weight() {
     assert_eq!(load_diagnostics(CLUSTERS, "answers = 1\n"), "");
-    let light = CLUSTERS.replace("weight = 50", "weight = 1");
+    let heavy = (3..30).map(|n| format!("n{n} = {{ addresses = [\"10.0.0.{n}\"], weight = 1000 }}\n"));
+    let clusters = CLUSTERS.to_owned() + &heavy.collect::<String>();
+    let with_weight = |weight: u32| clusters.replace("weight = 50", &format!("weight = {weight}"));
+    let warning = load_diagnostics(&with_weight(1), "answers = 1\n");
+    let expected = "small/clusters.toml:13:24: warning: node `fra-3` is never returned to clients because its \
+                    weight (1) is too low to be assigned any of the cluster's 4096 node slots (increase the \
+                    weight to at least ";
+    let suggested = warning.strip_prefix(expected).and_then(|rest| rest.strip_suffix(")\n")).expect(&warning);
+    let suggested: u32 = suggested.parse().unwrap();
+    assert_eq!(load_diagnostics(&with_weight(suggested), "answers = 1\n"), "");
+    assert_ne!(load_diagnostics(&with_weight(suggested - 1), "answers = 1\n"), "");
+}
+
+#[test]
+fn weights_that_long_answers_override_get_a_note() {
     assert_eq!(
-        load_diagnostics(&light, "answers = 1\n"),
-        "small/clusters.toml:13:24: warning: node `fra-3` is never returned to clients because its weight \
-         (1) is too low to be assigned any of the cluster's 64 client slots (increase the weight to at least 3)\n"
+        load_diagnostics(CLUSTERS, ""),
+        "small/clusters.toml:11:24: note: the weight of node `fra-1` requests 40% of the clients of cluster \
+         `fra`, but the node gets at most 33% because each answer has 3 addresses (set `answers = 1` on the \
+         services that use this cluster; clients then have no second address to fall back to)\n"
     );
-    let enough = CLUSTERS.replace("weight = 50", "weight = 3");
-    assert_eq!(load_diagnostics(&enough, "answers = 1\n"), "", "the suggested weight is enough");
-    assert_eq!(load_diagnostics(&light, "answers = 3\n"), "", "every answer has all three nodes");
+    assert_eq!(load_diagnostics(&CLUSTERS.replace("weight = 50", "weight = 100"), ""), "");
 }
 
 #[test]

@@ -47,8 +47,10 @@ fn resolve_client(snapshot: &Snapshot, route: &ServiceRoute, client: IpAddr) -> 
     let identity = snapshot.plan.identify_client(route, Some(&subnet), client);
     let located = snapshot.plan.map_client(route, &identity);
     let choice = snapshot.choose_cluster(route, &located).unwrap();
-    let bytes =
-        snapshot.addresses_for_slot(route, &choice, located.slot, identity.source, 0).as_bytes().to_vec();
+    let bytes = snapshot
+        .addresses_for_slot(route, &choice, located.node_slot, identity.source, 0)
+        .as_bytes()
+        .to_vec();
     (snapshot.plan.inventory.cluster(choice.cluster).key.to_string(), bytes)
 }
 

@@ -272,8 +272,8 @@ impl DrillMonitor {
     }
 
     /// Repeats each test query before a failover drill until its answer contains an address that the drill
-    /// will fail, and records whether it did. The server rotates a resolver's answers through a fixed number
-    /// of address selections (`SLOTS`), so this tries at most that many times.
+    /// will fail, and records whether it did. The server rotates a resolver's answers through the nodes, so
+    /// this tries up to `SLOTS` times.
     async fn find_affected_answers(&mut self) {
         for stats in &mut self.queries {
             for _ in 0..SLOTS {

@@ -11,6 +11,8 @@ use crate::diagnostic::{Diagnostic, SourceSpan};
 use crate::document::{ConfigValue, SpannedValue, TableReader, reject_duplicates};
 use crate::text::geo_codes;
 use crate::text::networks;
+use steerdns_core::base::edition::Edition;
+use steerdns_core::steering::distance::DistanceModel;
 use steerdns_core::steering::rules::{ClientMatch, QualityWeight, SpreadPrefixLen};
 use steerdns_core::topology::geo::location::Prefix;
 
@@ -29,6 +31,8 @@ pub struct RawPolicy {
     pub spread: SpreadPrefixLen,
     /// Whether EDNS Client Subnet is used.
     pub ecs: bool,
+    /// How distances to clusters are measured.
+    pub distance: DistanceModel,
     /// The file with measured round-trip times.
     pub rtt: Option<SpannedValue<PathBuf>>,
     /// How much faster than the nearest cluster another one must be in `rtt` before measured times replace
@@ -44,6 +48,7 @@ impl RawPolicy {
     pub(crate) fn by_distance(
         key: SpannedValue<Arc<str>>,
         clusters: SpannedValue<Vec<SpannedValue<Arc<str>>>>,
+        distance: DistanceModel,
     ) -> RawPolicy {
         RawPolicy {
             key,
@@ -52,6 +57,7 @@ impl RawPolicy {
             share: None,
             spread: SpreadPrefixLen::default(),
             ecs: true,
+            distance,
             rtt: None,
             rtt_margin: Duration::ZERO,
             quality: None,
@@ -124,6 +130,7 @@ pub(crate) fn parse_policy_settings(
     let clusters = clusters.filter(|clusters| !clusters.value.is_empty());
     let spread = parse_spread(table, diagnostics);
     let ecs = table.take_bool("ecs", diagnostics);
+    let distance = table.take_enum("distance", &DistanceModel::ALL, diagnostics);
     let rtt = table.take("rtt").and_then(|value| value.parse_path(diagnostics));
     let margin = table.peek("rtt_margin");
     let rtt_margin = table.take_duration("rtt_margin", diagnostics);
@@ -137,7 +144,12 @@ pub(crate) fn parse_policy_settings(
     let rules = table.take("rule").map(|value| value.parse_list(diagnostics)).unwrap_or_default();
     let rules: Vec<RawRule> = rules.iter().filter_map(|value| parse_rule(value, diagnostics)).collect();
     warn_unreachable_rules(&rules, diagnostics);
-    RawPolicy { key, clusters, rules, share, spread, ecs, rtt, rtt_margin, quality }
+    RawPolicy { key, clusters, rules, share, spread, ecs, distance, rtt, rtt_margin, quality }
+}
+
+/// Returns the default of a policy's `distance`.
+pub(crate) fn default_distance(edition: Edition) -> DistanceModel {
+    if edition >= Edition::V2 { DistanceModel::Backbone } else { DistanceModel::GreatCircle }
 }
 
 /// Parses a policy's `quality` table, which makes a cluster count as farther away while the network path to
@@ -307,7 +319,6 @@ mod tests {
     use super::*;
     use crate::clusters;
     use crate::diagnostic::SourceFile;
-    use steerdns_core::base::edition::Edition;
 
     fn parse_valid_policy(text: &str) -> RawPolicy {
         let mut diagnostics = Vec::new();

@@ -258,6 +258,9 @@ fn render_policy(policy: &OutputPolicy, all_clusters: &[OutputCluster]) -> Strin
         true => out += "# The rules refer to regions; each service lists its own clusters.\n",
         false => write_key_value(&mut out, "clusters", &keys(&policy.clusters, "clusters = ".len())),
     }
+    if policy.clusters.len() > 1 {
+        out += "distance = \"great-circle\"   # as in the source configuration; remove this line to follow network paths\n";
+    }
     if !policy.ecs {
         out += "ecs = false                 # as in the source configuration; set to true to use EDNS Client Subnet\n";
     }

@@ -1,7 +1,8 @@
 //! The schema of steering policies.
 
-use super::key::ValueType::{AnyOf, Boolean, Duration, Integer, List, NonEmptyList, Number, Text};
-use super::key::{KeySchema, TableSchema, ValueType, optional_key, required_key_unless};
+use super::key::ValueType::{AnyOf, Boolean, Duration, Enum, Integer, List, NonEmptyList, Number, Text};
+use super::key::{KeySchema, TableSchema, ValueType, enum_keywords, optional_key, required_key_unless};
+use steerdns_core::steering::distance::DistanceModel;
 
 pub(super) const CLUSTER: ValueType = Text("cluster", "sin");
 
@@ -46,17 +47,26 @@ pub(crate) static POLICY: TableSchema = TableSchema::new(&[
          is used instead.",
     ),
     optional_key(
+        "distance",
+        Enum(&enum_keywords(&DistanceModel::ALL)),
+        "great-circle",
+        "How to measure the distance from a client to a cluster. `backbone` follows the Internet's main \
+         cables and hubs, and `great-circle` is the shortest line on the globe. See \
+         [Distance](routing.md#distance).",
+    )
+    .in_edition_2("backbone"),
+    optional_key(
         "rtt",
         Text("path", "../geoip/rtt.csv"),
         "",
-        "Path to a CSV file of measured round-trip times (RTTs). Use this for networks where geographic \
+        "Path to a CSV file of measured round-trip times (RTTs). Use this for networks where \
          distance is a poor predictor of latency. See [Latency and load routing](latency-and-load.md).",
     ),
     optional_key(
         "rtt_margin",
         Duration("0s", "1s"),
         "20ms",
-        "Minimum RTT improvement required to rank a cluster ahead of the geographically nearest one. \
+        "Minimum RTT improvement required to rank a cluster ahead of the nearest one. \
          Increase this if clients are sent to distant clusters for little benefit.",
     ),
     optional_key(

@@ -158,6 +158,10 @@ static NAME_PATTERN: TableSchema = TableSchema::new(&[
     ),
 ]);
 
+const ANSWERS_DESCRIPTION: &str = "Maximum number of addresses in an answer. In edition 2, if this key is not \
+    set, a cluster whose nodes have unequal weights returns one address. See \
+    [Node weights](routing.md#node-weights-and-round-robin).";
+
 static DYNAMIC_SERVICE: TableSchema = TableSchema::new(&[
     optional_key(
         "policy",
@@ -187,7 +191,7 @@ static DYNAMIC_SERVICE: TableSchema = TableSchema::new(&[
         "Maximum acceptable time to detect a failure. Set this if health checks need longer than `ttl` to \
          detect a failed node.",
     ),
-    optional_key("answers", Integer(1, 64), "8", "Maximum number of addresses in an answer."),
+    optional_key("answers", Integer(1, 64), "8", ANSWERS_DESCRIPTION),
     optional_key(
         "all_down",
         Enum(&["serve-all", "servfail"]),
@@ -320,7 +324,7 @@ static SERVICE: TableSchema = TableSchema {
             "Maximum acceptable time to detect a failure. Set this if health checks need longer than \
              `ttl` to detect a failed node.",
         ),
-        optional_key("answers", Integer(1, 64), "8", "Maximum number of addresses in an answer."),
+        optional_key("answers", Integer(1, 64), "8", ANSWERS_DESCRIPTION),
         optional_key(
             "spread_answers",
             Integer(1, 8),

@@ -23,9 +23,6 @@ use steerdns_core::topology::geo::geofeed::{Geofeed, GeofeedEntry};
 use steerdns_core::topology::geo::location::{Country, Prefix, Subdivision};
 use steerdns_core::topology::geo::subnet_locations::enclosing_subnet;
 
-/// The longest IPv6 prefix that gets its own location. A /64 with several locations gets the one that covers
-/// most of its addresses.
-const IPV6_PREFIX_LEN_MAX: u8 = 64;
 /// The code for an unknown country, equivalent to an empty field (RFC 8805 §2.1.2).
 const UNKNOWN_COUNTRY: &str = "ZZ";
 /// Maximum number of title and header lines before the first entry.
@@ -122,11 +119,10 @@ impl GeofeedParser<'_> {
 
     /// Returns one note for all geofeed entries that may have no effect because their location covers at most
     /// half of a /24 (/56 for IPv6), or `None` if there are none. All clients in such a subnet are steered by
-    /// the location of most of its addresses. Entries longer than /64 get their own warnings.
+    /// the location of most of its addresses.
     fn minority_entries_note(&self) -> Option<Diagnostic> {
         let is_partial_subnet = |entry: &GeofeedEntry| {
-            (enclosing_subnet(entry.prefix.address()).prefix_len() + 1..=IPV6_PREFIX_LEN_MAX)
-                .contains(&entry.prefix.prefix_len())
+            entry.prefix.prefix_len() > enclosing_subnet(entry.prefix.address()).prefix_len()
         };
         let group = |entry: &GeofeedEntry| {
             (enclosing_subnet(entry.prefix.address()), entry.country, entry.subdivision)
@@ -201,15 +197,6 @@ impl GeofeedParser<'_> {
             });
             return None;
         };
-        if prefix.address().is_ipv6() && prefix.prefix_len() > IPV6_PREFIX_LEN_MAX {
-            self.diagnostics.warn(&field.span, || {
-                let message = format!(
-                    "`{prefix}` is longer than /{IPV6_PREFIX_LEN_MAX}, so it takes effect only if most \
-                     addresses in the enclosing /{IPV6_PREFIX_LEN_MAX} have the same location"
-                );
-                (message, None)
-            });
-        }
         Some(prefix)
     }
 
@@ -445,11 +432,19 @@ mod tests {
     }
 
     #[test]
+    fn host_routes_of_both_families_share_one_note() {
+        let text: String = (1..=60)
+            .flat_map(|n| [format!("2001:db8::{n},CA,,,\n"), format!("192.0.2.{n},CA,,,\n")])
+            .collect();
+        let (geofeed, diagnostics) = parse_text(&text);
+        assert_eq!((geofeed.entries.len(), diagnostics.len()), (120, 1));
+        assert_eq!(diagnostics[0].severity, Severity::Note);
+    }
+
+    #[test]
     fn questionable_entries_are_accepted_with_warnings() {
-        let text = "2001:db8::1,DE,,,\n192.0.2.0/24,US,US-CF,,\n198.51.100.0/24,,,Berlin,";
+        let text = "2001:db8::/32,DE,,,\n192.0.2.0/24,US,US-CF,,\n198.51.100.0/24,,,Berlin,";
         let expected = [
-            "1:1: `2001:db8::1/128` is longer than /64, so it takes effect only if most addresses in the \
-             enclosing /64 have the same location",
             "2:17: unknown region code `US-CF` for country `US`",
             "3:19: ignoring `Berlin` because the country field is empty; the location of `198.51.100.0/24` \
              is unknown",

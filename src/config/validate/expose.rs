@@ -19,6 +19,8 @@ use steerdns_core::dns::zone::record::{Record, rtype};
 use steerdns_core::health::check::CheckKind;
 use steerdns_core::topology::cluster::FailbackMode;
 
+use steerdns_core::steering::distance::DistanceModel;
+use steerdns_core::steering::node_assignment::AnswerSize;
 use steerdns_core::steering::service::Ipv6Mode;
 
 /// The maximum number of addresses in an answer for a cluster name.
@@ -247,14 +249,15 @@ fn build_cluster_service(
         spanned(format!("cluster {}", cluster.key.value).into()),
         SpannedValue { value: vec![only], span: expose.span.clone() },
     );
-    let policy = RawPolicy { ecs: false, ..RawPolicy::by_distance(key, clusters) };
+    let policy =
+        RawPolicy { ecs: false, ..RawPolicy::by_distance(key, clusters, DistanceModel::GreatCircle) };
     RawService {
         owner: SpannedValue { value: owner, span: expose.span.clone() },
         policy: ServicePolicy::Inline(Box::new(policy)),
         clusters: None,
         check: check.cloned(),
         ttl_secs: expose.ttl_secs.clone(),
-        max_answers: ANSWERS_MAX,
+        answers: AnswerSize::fixed(ANSWERS_MAX),
         spread_answers: 1,
         all_down: RawAllDown::ServeAll,
         ipv6: Some(Ipv6Mode::Far),

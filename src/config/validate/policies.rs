@@ -268,6 +268,7 @@ fn is_equal_except_key(policy: &Policy, other: &Policy) -> bool {
         default_share: share,
         spread,
         ecs,
+        distance,
         rtt_rows: rtt,
         rtt_date: measured,
         rtt_margin,
@@ -279,6 +280,7 @@ fn is_equal_except_key(policy: &Policy, other: &Policy) -> bool {
         && *share == other.default_share
         && *spread == other.spread
         && *ecs == other.ecs
+        && *distance == other.distance
         && *rtt_margin == other.rtt_margin
         && *quality == other.quality
         && *vantages == other.vantages
@@ -345,6 +347,7 @@ fn resolve_policy(
         default_share: policy_share,
         spread: raw.spread,
         ecs: raw.ecs,
+        distance: raw.distance,
         rtt_rows: rtt,
         rtt_date: measured,
         rtt_margin: raw.rtt_margin,

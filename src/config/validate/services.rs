@@ -44,7 +44,7 @@ impl ResolvedService<'_> {
             policy: *policy_ids.get(&self.policy_index?)?,
             check: self.check,
             ttl_secs: self.raw.ttl_secs.value,
-            max_addresses: self.raw.max_answers,
+            answers: self.raw.answers,
             spread_answers: self.raw.spread_answers,
             all_down: self.all_down?,
             ipv6: self.raw.ipv6.unwrap_or(Ipv6Mode::Far),
@@ -127,7 +127,7 @@ pub(super) fn resolve_services<'w>(
                     check_bindings(raw, file, &records, &mut seen_bindings, diagnostics);
                 }
             }
-            if raw.sticky && raw.max_answers != 1 {
+            if raw.sticky && raw.answers.max_addresses != 1 {
                 let message = "clients may switch nodes despite `sticky`, because they usually connect to the first \
                                address and the order of the addresses can change";
                 diagnostics

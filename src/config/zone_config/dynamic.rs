@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{IPV6_MODES, RawAllDown, RawService, ServicePolicy};
-use crate::clusters::policies::{self, RawPolicy};
+use crate::clusters::policies::{self, RawPolicy, default_distance};
 use crate::diagnostic::{Diagnostic, SourceSpan};
 use crate::document::{ConfigValue, SpannedValue, TableReader, reject_case_collisions};
 use crate::server::transfers::parse_tsig_key_name;
@@ -12,6 +12,7 @@ use crate::text::networks::parse_prefix;
 use crate::text::values::{parse_name_in_zone, take_ttl};
 use crate::text::wording::format_value;
 use steerdns_core::dns::wire::name::Name;
+use steerdns_core::steering::distance::DistanceModel;
 use steerdns_core::steering::service::Ipv6Mode;
 use steerdns_core::topology::cluster::FailbackMode;
 use steerdns_core::topology::geo::location::Prefix;
@@ -160,6 +161,8 @@ struct RawNamePattern {
     ttl_secs: Option<SpannedValue<u32>>,
     detect_within: Option<SpannedValue<Duration>>,
     ipv6: Option<Ipv6Mode>,
+    /// Applies without a named policy.
+    distance: DistanceModel,
 }
 
 /// Parses one `[dynamic.name.…]` entry, which overrides steering settings such as the check, policy and TTL
@@ -201,9 +204,10 @@ fn parse_name_pattern(
         .take("detect_within")
         .and_then(|value| Some(value.with_span(value.parse_duration(diagnostics)?)));
     let ipv6 = table.take("ipv6").and_then(|value| value.parse_enum(&IPV6_MODES, diagnostics));
+    let distance = default_distance(table.edition());
     table.finish(diagnostics);
     let owner = SpannedValue { value: owner?, span: value.key_span.clone() };
-    Some(RawNamePattern { owner, check, policy, clusters, ttl_secs, detect_within, ipv6 })
+    Some(RawNamePattern { owner, check, policy, clusters, ttl_secs, detect_within, ipv6, distance })
 }
 
 impl RawNamePattern {
@@ -229,8 +233,12 @@ impl RawNamePattern {
             );
         }
         let inherited = Some(&default.policy).filter(|policy| !matches!(policy, ServicePolicy::Inline(_)));
-        let (policy, clusters) =
-            policy_for_clusters(self.policy.or_else(|| inherited.cloned()), clusters, &self.owner);
+        let (policy, clusters) = policy_for_clusters(
+            self.policy.or_else(|| inherited.cloned()),
+            clusters,
+            &self.owner,
+            self.distance,
+        );
         RawService {
             owner: self.owner,
             policy,
@@ -251,10 +259,11 @@ fn policy_for_clusters(
     named: Option<ServicePolicy>,
     clusters: ClusterList,
     owner: &SpannedValue<Name>,
+    distance: DistanceModel,
 ) -> (ServicePolicy, Option<ClusterList>) {
     let Some(named) = named else {
         let key = SpannedValue { value: format!("service {}", owner.value).into(), span: owner.span.clone() };
-        return (ServicePolicy::Inline(Box::new(RawPolicy::by_distance(key, clusters))), None);
+        return (ServicePolicy::Inline(Box::new(RawPolicy::by_distance(key, clusters, distance))), None);
     };
     (named, Some(clusters))
 }
@@ -284,22 +293,23 @@ fn parse_default_service(
         .and_then(|value| Some(value.with_span(value.parse_duration(diagnostics)?)));
     let check = table.take("check").and_then(|value| value.parse_reference(diagnostics));
     let named = table.take("policy").map(|value| value.parse_reference(diagnostics));
-    let (max_answers, sticky) =
-        (table.take_integer("answers", diagnostics), table.take_bool("sticky", diagnostics));
+    let answers = super::take_answer_size(&mut table, diagnostics);
+    let sticky = table.take_bool("sticky", diagnostics);
     let is_servfail = table.take_enum("all_down", &[("serve-all", false), ("servfail", true)], diagnostics);
     let failback = table.take_enum("failback", &FailbackMode::ALL, diagnostics);
     let ipv6 = table.take("ipv6").and_then(|value| value.parse_enum(&IPV6_MODES, diagnostics));
+    let distance = default_distance(table.edition());
     table.finish(diagnostics);
     let owner = SpannedValue { value: origin.prepend_label(b"*")?, span };
     let named = named.map(|named| named.map_or(ServicePolicy::Invalid, ServicePolicy::Named));
-    let (policy, clusters) = policy_for_clusters(named, clusters?, &owner);
+    let (policy, clusters) = policy_for_clusters(named, clusters?, &owner, distance);
     Some(RawService {
         owner,
         policy,
         clusters,
         check,
         ttl_secs,
-        max_answers,
+        answers,
         spread_answers: 1,
         all_down: if is_servfail { RawAllDown::ServFail } else { RawAllDown::ServeAll },
         ipv6,

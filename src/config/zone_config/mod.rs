@@ -26,6 +26,7 @@ use steerdns_core::dns::dnssec::key::DnssecAlgorithm;
 use steerdns_core::dns::dnssec::signer::SigningPolicy;
 use steerdns_core::dns::wire::name::Name;
 use steerdns_core::dns::zone::denial::DenialMethod;
+use steerdns_core::steering::node_assignment::AnswerSize;
 use steerdns_core::steering::service::Ipv6Mode;
 use steerdns_core::topology::cluster::FailbackMode;
 
@@ -79,8 +80,8 @@ pub struct RawService {
     pub check: Option<SpannedValue<Arc<str>>>,
     /// The TTL in seconds. A default value has the span of the service's key.
     pub ttl_secs: SpannedValue<u32>,
-    /// Maximum number of addresses in an answer.
-    pub max_answers: u8,
+    /// The number of addresses in an answer.
+    pub answers: AnswerSize,
     /// The number of clusters in an answer.
     pub spread_answers: u8,
     /// The answer when no node is up.
@@ -245,7 +246,7 @@ fn parse_service(
         .take("detect_within")
         .and_then(|value| Some(value.with_span(value.parse_duration(diagnostics)?)));
     let check = table.take("check").and_then(|value| value.parse_reference(diagnostics));
-    let max_answers = table.take_integer("answers", diagnostics);
+    let answers = take_answer_size(&mut table, diagnostics);
     let spread_answers = take_spread_answers(&mut table, diagnostics);
     let all_down = table.take("all_down").and_then(|value| parse_all_down(&value, diagnostics));
     let ipv6 = table.take("ipv6").and_then(|value| value.parse_enum(&IPV6_MODES, diagnostics));
@@ -273,7 +274,7 @@ fn parse_service(
         clusters,
         check,
         ttl_secs,
-        max_answers,
+        answers,
         spread_answers,
         all_down: all_down.unwrap_or(RawAllDown::ServeAll),
         ipv6,
@@ -284,6 +285,11 @@ fn parse_service(
         bindings,
         is_exposed: false,
     })
+}
+
+fn take_answer_size(table: &mut TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> AnswerSize {
+    let follows_weights = table.edition() >= Edition::V2 && table.peek("answers").is_none();
+    AnswerSize { max_addresses: table.take_integer("answers", diagnostics), follows_weights }
 }
 
 /// Removes the `spread_answers` key from a service's `table` and returns its value, the number of clusters in
@@ -418,7 +424,10 @@ mod tests {
     fn empty_service_has_defaults() {
         let file = parse_valid_config("[service.play]");
         let play = &file.services[0];
-        assert_eq!((play.ttl_secs.value, play.max_answers, play.sticky, play.ipv6), (20, 8, false, None));
+        assert_eq!(
+            (play.ttl_secs.value, play.answers.max_addresses, play.sticky, play.ipv6),
+            (20, 8, false, None)
+        );
         assert!(matches!(play.all_down, RawAllDown::ServeAll));
         let ServicePolicy::Inline(policy) = &play.policy else { panic!("expected an inline policy") };
         assert_eq!(&*policy.key.value, "service play.live.example.com.");
@@ -435,7 +444,7 @@ mod tests {
         assert!(matches!(&play.policy, ServicePolicy::Named(key) if &*key.value == "everywhere"));
         assert!(matches!(&play.all_down, RawAllDown::Fallback(key) if &*key.value == "sin"));
         assert_eq!(
-            (play.ttl_secs.value, play.max_answers, play.sticky, play.ipv6),
+            (play.ttl_secs.value, play.answers.max_addresses, play.sticky, play.ipv6),
             (60, 2, true, Some(Ipv6Mode::Off))
         );
         assert_eq!(play.detect_within.as_ref().map(|within| within.value), Some(Duration::from_secs(90)));

@@ -175,6 +175,7 @@ fn rank_for_route(
         pools,
         chosen,
         address_source: client.source,
+        node_slot: mapping.node_slot,
         schedule,
         now: now.instant,
     });

@@ -4,12 +4,14 @@ use std::net::IpAddr;
 use std::time::Instant;
 
 use crate::steering::node_assignment::{SlotTable, member_indices};
+use crate::steering::slots::SLOTS;
 use crate::steering::ttl_cap::{TtlCap, TtlReason};
 
-/// A pool's addresses for each slot, in wire format.
+/// A pool's addresses for each node slot, in wire format.
 #[derive(Clone, Debug)]
 pub struct SlotAddressSets {
-    set_indices: [u8; 64],
+    /// See [`SlotTable::set_indices`].
+    set_indices: Box<[u16]>,
     sets: Box<[AddressSetSpan]>,
     bytes: Box<[u8]>,
 }
@@ -75,8 +77,8 @@ impl<'s> AddressSet<'s> {
 }
 
 impl SlotAddressSets {
-    /// Converts to wire format the addresses that `table` selects for each slot (one of 64 equal shares of
-    /// the clients). `addresses` are the cluster's addresses by index; empty if clients reach the cluster by
+    /// Converts to wire format the addresses that `table` selects for each node slot.
+    /// `addresses` are the cluster's addresses by index; empty if clients reach the cluster by
     /// name. `ttl_cap` returns the limits on the TTL of a set, given as a mask in which bit n is address n.
     pub(crate) fn new(
         table: &SlotTable,
@@ -100,7 +102,7 @@ impl SlotAddressSets {
                 ttl_cap: ttl_cap(set).map(Box::new),
             });
         }
-        SlotAddressSets { set_indices: table.set_indices, sets: sets.into(), bytes: bytes.into() }
+        SlotAddressSets { set_indices: table.set_indices.clone(), sets: sets.into(), bytes: bytes.into() }
     }
 
     /// Returns whether `address` is in the answer for any clients.
@@ -122,18 +124,38 @@ impl SlotAddressSets {
         self.sets.iter().map(|set| &self.bytes[set.offset as usize..][..usize::from(set.len)])
     }
 
+    /// Returns each address set with its share of the clients, given the share of each slot. The node slots
+    /// of a slot count equally.
+    pub(crate) fn iter_shares(
+        &self,
+        slot_shares: [f64; SLOTS as usize],
+    ) -> impl Iterator<Item = (&[u8], f64)> {
+        let mut shares = vec![0.0; self.sets.len()];
+        let parts = (self.set_indices.len() / slot_shares.len()) as f64;
+        for (index, share) in self.set_indices.iter().zip(slot_shares.iter().cycle()) {
+            shares[usize::from(*index)] += share / parts;
+        }
+        if let [only] = &mut shares[..] {
+            *only = slot_shares.iter().sum();
+        }
+        self.iter_sets().zip(shares)
+    }
+
     /// Reads the start of each table into the CPU cache, which covers all of a small cluster's addresses. The
     /// result only keeps the compiler from optimizing the reads away.
     #[inline]
     pub(crate) fn prefetch(&self) -> u8 {
         let first_len = self.sets.first().map_or(0, |set| set.len as u8);
-        self.set_indices[0] ^ self.set_indices[63] ^ first_len ^ self.bytes.first().unwrap_or(&0)
+        self.set_indices.first().map_or(0, |index| *index as u8)
+            ^ first_len
+            ^ self.bytes.first().unwrap_or(&0)
     }
 
-    /// Returns the addresses in the answer for `slot` (one of 64 equal shares of the clients).
+    /// Returns the addresses in the answer for `node_slot`.
     #[inline]
-    pub(crate) fn get(&self, slot: u8) -> AddressSet<'_> {
-        let set = &self.sets[usize::from(self.set_indices[usize::from(slot & 63)])];
+    pub(crate) fn get(&self, node_slot: u16) -> AddressSet<'_> {
+        let index = self.set_indices.get(usize::from(node_slot) & self.set_indices.len().wrapping_sub(1));
+        let set = &self.sets[index.map_or(0, |index| usize::from(*index))];
         let bytes = &self.bytes[set.offset as usize..][..usize::from(set.len)];
         AddressSet { bytes, ttl_cap: set.ttl_cap.as_deref() }
     }

@@ -14,7 +14,7 @@ use crate::topology::geo::location_table::LocationTable;
 /// The maximum number of ranked lists per policy. If more are needed, clients are classified more coarsely.
 /// Only the coarsest granularity may exceed this, since its lists cannot be merged further.
 pub(crate) const LISTS_MAX: usize = 65_535;
-/// The maximum total number of entries in a policy's ranked lists (24 MiB); enforced like [`LISTS_MAX`].
+/// The maximum total number of entries in a policy's ranked lists (40 MiB); enforced like [`LISTS_MAX`].
 pub(crate) const LIST_ENTRIES_MAX: usize = 1 << 22;
 
 /// The clusters for a class of clients, best first.
@@ -24,11 +24,22 @@ pub struct RankedList {
     pub clusters: Box<[ClusterId]>,
     /// The clusters' costs in ms, averaged over the list's clients; ascending.
     pub costs_ms: Box<[f32]>,
+    /// The mean RTT to each cluster in ms, or infinity if it is unknown. Unlike `costs_ms`, these are not
+    /// adjusted to the order that rules and shares impose.
+    pub path_ms: Box<[f32]>,
     /// The clusters that the list's clients may use in any address family.
     pub allowed: AllowedClusters,
     /// Whether the order is only the default one, because no location, rule or measurement applies to the
     /// list's clients. Never set in a map that gives all clients the same order.
     pub is_unlocated: bool,
+}
+
+impl RankedList {
+    /// Returns the mean RTT from the list's clients to `cluster`, if it is known.
+    pub(crate) fn rtt_ms(&self, cluster: ClusterId) -> Option<f64> {
+        let rank = self.clusters.iter().position(|id| *id == cluster)?;
+        self.path_ms.get(rank).copied().filter(|ms| ms.is_finite()).map(f64::from)
+    }
 }
 
 /// The clusters that a client may use. A ranked list contains only those with addresses in its own family.
@@ -239,6 +250,7 @@ struct RankedListsBuilder {
     profile_lists: Vec<u32>,
     /// Whether each rule applies to any of these profiles.
     is_rule_used: Vec<bool>,
+    cost_buffer: Vec<f64>,
 }
 
 impl RankedListsBuilder {
@@ -256,8 +268,13 @@ impl RankedListsBuilder {
     ) -> Option<RankedListsBuilder> {
         let profile_lists = Vec::with_capacity(profiles.len());
         let is_rule_used = vec![false; ranker.rule_count()];
-        let mut builder =
-            RankedListsBuilder { classes: HashMap::default(), sums: Vec::new(), profile_lists, is_rule_used };
+        let mut builder = RankedListsBuilder {
+            classes: HashMap::default(),
+            sums: Vec::new(),
+            profile_lists,
+            is_rule_used,
+            cost_buffer: Vec::new(),
+        };
         let (mut client_costs, mut class) = (ClientCosts::default(), ClientClass::default());
         // Profiles with the same location are adjacent here. They share their costs unless the RTT table has
         // rows for their prefixes.
@@ -295,11 +312,17 @@ impl RankedListsBuilder {
         client_costs: &ClientCosts,
         weights: &mut HashMap<u32, f64>,
     ) {
-        let mut costs = Vec::new();
         for (list, weight) in weights.drain() {
             let sum = &mut self.sums[list as usize];
-            ranker.fill_ordered_costs(&sum.class, &sum.order, client_costs, &mut costs);
-            sum.accumulate(weight, costs.iter().map(|cost| cost * weight));
+            ranker.fill_ordered_costs(&sum.class, &sum.order, client_costs, &mut self.cost_buffer);
+            sum.segment_count += weight;
+            for ((total, cost), &position) in sum.totals.iter_mut().zip(&self.cost_buffer).zip(&sum.order) {
+                total.cost_ms += cost * weight;
+                if let Some(ms) = ranker.path_ms(position, client_costs) {
+                    total.path_ms += ms * weight;
+                    total.path_weight += weight;
+                }
+            }
         }
     }
 
@@ -312,9 +335,9 @@ impl RankedListsBuilder {
         }
         let list = u32::try_from(self.sums.len()).expect("the number of client classes fits in u32");
         let order = order();
-        let costs_ms = vec![0.0; order.len()];
+        let totals = vec![CostTotal::default(); order.len()];
         self.classes.insert(class.clone(), list);
-        self.sums.push(ListCostSum { class: class.clone(), order, costs_ms, segment_count: 0.0 });
+        self.sums.push(ListCostSum { class: class.clone(), order, totals, segment_count: 0.0 });
         list
     }
 
@@ -326,7 +349,7 @@ impl RankedListsBuilder {
             .into_iter()
             .map(|sum| {
                 let list = self.get_or_create_list(&sum.class, || sum.order);
-                self.sums[list as usize].accumulate(sum.segment_count, sum.costs_ms);
+                self.sums[list as usize].merge(sum.segment_count, &sum.totals);
                 list
             })
             .collect();
@@ -339,27 +362,39 @@ impl RankedListsBuilder {
 struct ListCostSum {
     class: ClientClass,
     order: Vec<usize>,
-    costs_ms: Vec<f64>,
+    totals: Vec<CostTotal>,
     segment_count: f64,
 }
 
+/// The sums for one cluster of a list, weighted by the number of address ranges.
+#[derive(Clone, Copy, Default)]
+struct CostTotal {
+    cost_ms: f64,
+    path_ms: f64,
+    /// The weight of the clients whose RTT is known.
+    path_weight: f64,
+}
+
 impl ListCostSum {
-    /// Adds some clients to the running sums from which each cluster's mean RTT in a cluster preference list
-    /// is computed. `segment_count` is the number of address ranges that these clients occupy, and `costs_ms`
-    /// yields their RTT to each cluster, already multiplied by that count.
-    fn accumulate(&mut self, segment_count: f64, costs_ms: impl IntoIterator<Item = f64>) {
+    fn merge(&mut self, segment_count: f64, totals: &[CostTotal]) {
         self.segment_count += segment_count;
-        for (sum, cost) in self.costs_ms.iter_mut().zip(costs_ms) {
-            *sum += cost;
+        for (total, other) in self.totals.iter_mut().zip(totals) {
+            total.cost_ms += other.cost_ms;
+            total.path_ms += other.path_ms;
+            total.path_weight += other.path_weight;
         }
     }
 
     /// Converts the accumulated sums into a cluster preference list, in which each cluster's cost in ms is
     /// the mean over the address ranges that share the list.
     fn into_ranked_list(self, ranker: &ClusterRanker<'_>) -> RankedList {
+        let mean_path_ms = |total: &CostTotal| {
+            if total.path_weight > 0.0 { (total.path_ms / total.path_weight) as f32 } else { f32::INFINITY }
+        };
         RankedList {
             clusters: self.order.into_iter().map(|position| ranker.cluster_at(position)).collect(),
-            costs_ms: self.costs_ms.into_iter().map(|sum| (sum / self.segment_count) as f32).collect(),
+            costs_ms: self.totals.iter().map(|total| (total.cost_ms / self.segment_count) as f32).collect(),
+            path_ms: self.totals.iter().map(mean_path_ms).collect(),
             allowed: self.class.allowed,
             is_unlocated: self.class.is_unlocated,
         }

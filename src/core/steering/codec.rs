@@ -21,10 +21,10 @@ impl PolicyMap {
         let mut out = BinaryWriter::default();
         out.0.reserve(self.memory_bytes() + self.memory_bytes() / 8);
         out.write_u32(self.lists.len() as u32);
-        for RankedList { clusters, costs_ms, allowed, is_unlocated } in &self.lists {
+        for RankedList { clusters, costs_ms, path_ms, allowed, is_unlocated } in &self.lists {
             out.write_u16(clusters.len() as u16);
             clusters.iter().for_each(|id| out.write_u16(id.0));
-            costs_ms.iter().for_each(|ms| out.write_u32(ms.to_bits()));
+            costs_ms.iter().chain(path_ms).for_each(|ms| out.write_u32(ms.to_bits()));
             out.write_u32(match allowed {
                 AllowedClusters::Policy => 0,
                 AllowedClusters::Listed => 1,
@@ -108,18 +108,19 @@ impl PolicyMap {
     }
 }
 
-/// Reads a cluster preference list: its length, clusters, costs, allowed clusters, and whether its clients
+/// Reads a cluster preference list: its length, clusters, costs, RTTs, allowed clusters, and whether its clients
 /// have no known location. Returns `None` if the input is truncated.
 fn decode_list(reader: &mut BinaryReader<'_>) -> Option<RankedList> {
     let len = reader.read_u16()?;
     let clusters = (0..len).map(|_| reader.read_u16().map(ClusterId)).collect::<Option<_>>()?;
-    let costs_ms = (0..len).map(|_| reader.read_u32().map(f32::from_bits)).collect::<Option<_>>()?;
+    let mut read_costs = || (0..len).map(|_| reader.read_u32().map(f32::from_bits)).collect::<Option<_>>();
+    let (costs_ms, path_ms) = (read_costs()?, read_costs()?);
     let allowed = match reader.read_u32()? {
         0 => AllowedClusters::Policy,
         1 => AllowedClusters::Listed,
         code => AllowedClusters::Rule(code - 2),
     };
-    Some(RankedList { clusters, costs_ms, allowed, is_unlocated: reader.read_u8()? != 0 })
+    Some(RankedList { clusters, costs_ms, path_ms, allowed, is_unlocated: reader.read_u8()? != 0 })
 }
 
 /// Writes the prefix length, the address length in bytes (4 or 16), and the address.

@@ -88,7 +88,12 @@ impl PolicyMap {
     /// by which clients are hashed to the cluster's nodes. `prefix_map` becomes the address lookup table for
     /// both IP families, and must be [`PrefixMap::new_zeroed`].
     pub fn single_cluster(cluster: ClusterId, spread: SpreadPrefixLen, prefix_map: &PrefixMap) -> PolicyMap {
-        let list = RankedList { clusters: [cluster].into(), costs_ms: [0.0].into(), ..RankedList::default() };
+        let list = RankedList {
+            clusters: [cluster].into(),
+            costs_ms: [0.0].into(),
+            path_ms: [f32::INFINITY].into(),
+            ..RankedList::default()
+        };
         let (v4, v6, exact) = (prefix_map.clone(), prefix_map.clone(), ExactLists::default());
         let list_weights = IpFamily::ALL.map(|_| [1.0].into());
         PolicyMap {
@@ -149,7 +154,10 @@ impl PolicyMap {
     /// Returns the bytes of memory used by this map's address lookup tables and cluster preference lists.
     pub fn memory_bytes(&self) -> usize {
         let list_bytes = |list_bytes: &RankedList| {
-            size_of::<RankedList>() + size_of_val(&*list_bytes.clusters) + size_of_val(&*list_bytes.costs_ms)
+            size_of::<RankedList>()
+                + size_of_val(&*list_bytes.clusters)
+                + size_of_val(&*list_bytes.costs_ms)
+                + size_of_val(&*list_bytes.path_ms)
         };
         self.v4.size_bytes() + self.v6.size_bytes() + self.lists.iter().map(list_bytes).sum::<usize>()
     }
@@ -272,6 +280,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::steering::distance::DistanceModel;
     use crate::steering::prefix_match::tests::{prefix_rule, test_policy};
     use crate::steering::rank::rank_clusters;
     use crate::steering::rank::tests::{cluster_id, location_at, test_inventory};
@@ -340,8 +349,8 @@ mod tests {
         let prefix = prop_oneof![v4_prefix, v6_prefix];
         let rule = (prop::collection::vec(prefix.clone(), 0..4), 0..4usize, 0..6u16, any::<(bool, bool)>());
         let row = (prefix, 0..6u16, 0..100u32);
-        let inputs = (v4, v6, prop::collection::vec(rule, 0..4), prop::collection::vec(row, 0..8));
-        inputs.prop_map(|(v4, v6, rules, rows)| {
+        let inputs = (v4, v6, prop::collection::vec(rule, 0..4), prop::collection::vec(row, 0..8), 0..2usize);
+        inputs.prop_map(|(v4, v6, rules, rows, model)| {
             let starts4 = [(0, 0)].into_iter().chain(v4);
             let mut v4: Vec<_> =
                 starts4.map(|(start, location)| LocationRange { start, location_id: location }).collect();
@@ -350,7 +359,7 @@ mod tests {
             let mut v6: Vec<_> =
                 starts6.map(|(start, location)| LocationRange { start, location_id: location }).collect();
             v6.dedup_by_key(|range| range.start);
-            let mut policy = test_policy(6);
+            let mut policy = Policy { distance: DistanceModel::ALL[model].1, ..test_policy(6) };
             policy.rules = rules
                 .into_iter()
                 .map(|(prefixes, country, cluster, (is_only, is_near))| {

@@ -11,8 +11,10 @@ use siphasher::sip128::{Hasher128, SipHasher13};
 
 use super::client_classes::RankedList;
 use super::compile::{PolicyMap, compile_policy};
+use super::distance::DistanceModel;
 use super::rules::{Policy, RttSource, RuleOrder};
 use crate::topology::cluster::{ClusterId, Inventory};
+use crate::topology::geo::backbone::GRAPH_TEXT;
 use crate::topology::geo::location::GeoPoint;
 use crate::topology::geo::location_table::LocationTable;
 
@@ -45,6 +47,9 @@ impl PolicyMapInput<'_> {
         };
         let Policy { rules, spread, rtt_rows: rtt, rtt_margin, vantages, .. } = self.policy;
         (geo_fingerprint, spread, rtt_margin, self.candidates.len(), rules.len(), rtt.len()).hash(hasher);
+        if self.policy.distance == DistanceModel::Backbone {
+            GRAPH_TEXT.hash(hasher);
+        }
         for id in self.candidates {
             match &self.inventory.cluster(*id).location {
                 Some(cluster_point) => hash_point(cluster_point, hasher),
@@ -130,6 +135,7 @@ fn remap_clusters(map: &PolicyMap, new_id: impl Fn(ClusterId) -> ClusterId) -> P
     let remap_list = |remap_list: &RankedList| RankedList {
         clusters: remap_list.clusters.iter().map(|id| new_id(*id)).collect(),
         costs_ms: remap_list.costs_ms.clone(),
+        path_ms: remap_list.path_ms.clone(),
         ..*remap_list
     };
     PolicyMap { lists: map.lists.iter().map(remap_list).collect(), ..map.clone() }
@@ -241,7 +247,8 @@ mod tests {
             keeps_fingerprint(&|policy| policy.quality = None)
                 && keeps_fingerprint(&|policy| policy.ecs = false)
         );
-        let changes: [&dyn Fn(&mut Policy); 11] = [
+        let changes: [&dyn Fn(&mut Policy); 12] = [
+            &|policy| policy.distance = DistanceModel::Backbone,
             &|policy| policy.clusters.swap(0, 1),
             &|policy| policy.clusters.truncate(5),
             &|policy| policy.spread = SpreadPrefixLen { ipv4: 20, ..SpreadPrefixLen::default() },

@@ -5,6 +5,7 @@
 //! prefix_match      address -> the policy prefixes that contain it
 //! rtt_lookup        client -> the rows of the policy's RTT table that apply
 //! rule_index        client -> the first matching rule
+//! distance          client -> the great-circle or backbone distance to each cluster, and its estimated RTT
 //! ranker            client -> the cost of each cluster, and the class of clients that share its ranked list
 //! rank              one client -> the order of clusters, with reasons
 //! segments, client_classes, subnets, exact_prefixes   the stages of compilation
@@ -13,8 +14,8 @@
 //! map_sharing       policies with clusters at the same sites share a PolicyMap
 //! codec             serializes a PolicyMap for the next start
 //! shares            percentage splits: one ranked list -> one list per group of clusters
-//! slots             address -> one of 64 slots, and one of 1000 buckets
-//! node_assignment   slot -> the nodes of a pool
+//! slots             address -> one of 64 slots, one of 4096 node slots, and one of 1000 buckets
+//! node_assignment   node slot -> the nodes of a pool
 //! slow_start        how many slots a recovering cluster or node has regained
 //! pool              health checks, overrides and slow starts of a pool's members -> its state for a service
 //! ttl_cap           suspect addresses, upcoming overrides and failing open -> a lower TTL
@@ -35,6 +36,7 @@ pub mod client;
 pub mod client_classes;
 mod codec;
 pub mod compile;
+pub mod distance;
 pub(crate) mod exact_prefixes;
 pub mod learn;
 pub mod map_sharing;

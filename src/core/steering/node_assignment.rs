@@ -1,32 +1,57 @@
-//! Assigns the nodes of a pool to slots.
+//! Assigns the nodes of a pool to node slots, by weighted rendezvous hashing.
+//!
+//! An address's score in a slot depends only on that address and its weight. A node that joins, leaves or
+//! fails therefore never moves clients between other nodes. See docs/design.md, "Slots and shares".
 
 use std::collections::HashMap;
 use std::hash::Hash;
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock, OnceLock};
 
 use siphasher::sip128::{Hasher128, SipHasher13};
 
-use super::slots::{SLOTS, splitmix64};
+use super::slots::{NODE_SLOTS, SLOTS, slot_of, splitmix64};
 use crate::topology::cluster::{Cluster, FAMILY_ADDRESSES_MAX, IpFamily};
 
 /// The fixed-point scale of a node's weight. It is divisible by 1..=16, so that a node's addresses can share
 /// the weight evenly.
 const WEIGHT_SCALE: u64 = 720_720;
 
-/// For each slot, an order of preference over the members of a pool. The members are all addresses of one
-/// family in one cluster.
-///
-/// First positions are assigned by weight: each node gets a quota of the 64 slots, rounded by largest
-/// remainder. Later positions follow weighted rendezvous hashing. The order depends only on the set of
-/// members, not on their health or their order in the file. A member's index is its position in
-/// [`Cluster::members`].
-#[derive(Clone, Debug, PartialEq)]
+/// One quantile of the exponential distribution for each node slot, ascending, in fixed point. Computed with
+/// integers, so that every machine gets the same values.
+static QUANTILES: LazyLock<Vec<u64>> = LazyLock::new(|| {
+    let halves = 2 * u64::from(NODE_SLOTS);
+    let quantile = |rest: u64| (log2_fixed_point(halves) - log2_fixed_point(rest)) << 27;
+    (1..halves).rev().step_by(2).map(quantile).collect()
+});
+
+/// How many addresses an answer has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct AnswerSize {
+    /// The upper limit; 1..=64.
+    pub max_addresses: u8,
+    /// Whether the limit is 1 while the nodes in rotation have unequal weights. Clients spread evenly over
+    /// the addresses of an answer, so longer answers would dilute the weights.
+    pub follows_weights: bool,
+}
+
+impl AnswerSize {
+    /// Returns a limit that does not depend on weights.
+    pub const fn fixed(max_addresses: u8) -> AnswerSize {
+        AnswerSize { max_addresses, follows_weights: false }
+    }
+}
+
+/// For each node slot, an order of preference over the members of a pool. The members are all addresses of one
+/// family in one cluster, and a member's index is its position in [`Cluster::members`].
+#[derive(Debug)]
 pub struct NodeAssignment {
-    /// For each slot, the indices of all members, most preferred first.
-    orders: Box<[u8]>,
-    member_count: usize,
-    /// A hash of the members.
+    members: Box<[PoolMember]>,
+    /// The mask of all members.
+    all: u128,
+    /// For each node slot, the indices of all members, most preferred first. Most pools fit in one answer,
+    /// and never need this table.
+    orders: OnceLock<Box<[u8]>>,
     fingerprint: u128,
 }
 
@@ -34,23 +59,14 @@ pub struct NodeAssignment {
 /// changed.
 pub type AssignmentCache = HashMap<u128, Arc<NodeAssignment>>;
 
-/// The members in each slot's answer, stored as a few sets that slots share.
+/// The members in each node slot's answer, stored as sets that slots share.
 #[derive(Clone, Debug, PartialEq)]
 pub struct SlotTable {
-    /// For each slot, an index into `sets`.
-    pub set_indices: [u8; SLOTS as usize],
+    /// Indices into `sets`, by node slot modulo the length, which is a power of two and at least [`SLOTS`].
+    /// Empty if there is only one set.
+    pub set_indices: Box<[u16]>,
     /// Distinct sets of members, as masks: bit n is member n.
     pub sets: Vec<u128>,
-}
-
-impl SlotTable {
-    /// Returns the addresses in the answer for `slot` (one of 64 equal shares of the clients), as a mask: bit
-    /// n is the cluster's nth address in this family.
-    #[inline]
-    #[cfg(test)]
-    pub(crate) fn member_mask(&self, slot: u8) -> u128 {
-        self.sets[usize::from(self.set_indices[usize::from(slot % SLOTS)])]
-    }
 }
 
 /// Returns the indices of the set bits in `mask`, in ascending order. Bit n stands for a cluster's nth
@@ -61,174 +77,163 @@ pub(crate) fn member_indices(mask: u128) -> impl Iterator<Item = u8> {
 }
 
 /// One address of a pool.
-struct PoolMember<'a> {
-    node: &'a str,
-    /// The weight of the node.
-    weight: u64,
-    /// The address's part of that weight, scaled by [`WEIGHT_SCALE`].
+#[derive(Debug, Hash)]
+struct PoolMember {
+    /// The address's part of its node's weight, scaled by [`WEIGHT_SCALE`].
     scaled_weight: u64,
-    address: IpAddr,
-    /// The number of first positions that the address has yet to get.
-    quota: u64,
+    /// A hash of the address.
+    seed: u64,
+    /// The members whose nodes have the same weight as this member's node.
+    same_weight: u128,
 }
 
 impl NodeAssignment {
-    /// Computes, for each slot (one of 64 equal shares of the clients), an order of preference over a
-    /// cluster's addresses in one family. Addresses beyond [`FAMILY_ADDRESSES_MAX`] get no slot.
+    /// Assigns a cluster's addresses in one family. Addresses beyond [`FAMILY_ADDRESSES_MAX`] get no slot.
     pub fn new(cluster: &Cluster, family: IpFamily) -> NodeAssignment {
-        let members = collect_members(cluster, family);
-        let fingerprint = fingerprint_members(&members);
-        NodeAssignment::from_members(members, fingerprint)
+        let addresses: Vec<_> = cluster.members(family).take(FAMILY_ADDRESSES_MAX).collect();
+        let mut by_weight: HashMap<u32, u128> = HashMap::new();
+        for (index, (node, _)) in addresses.iter().enumerate() {
+            *by_weight.entry(node.weight).or_default() |= 1 << index;
+        }
+        let by_node = addresses.chunk_by(|a, b| a.0.key == b.0.key);
+        let members = by_node.flat_map(|siblings| {
+            siblings.iter().map(|(node, address)| PoolMember {
+                scaled_weight: u64::from(node.weight) * WEIGHT_SCALE / siblings.len() as u64,
+                seed: hash_address(address.ip),
+                same_weight: by_weight[&node.weight],
+            })
+        });
+        let members: Box<[PoolMember]> = members.collect();
+        let mut hasher = SipHasher13::new();
+        members.hash(&mut hasher);
+        NodeAssignment {
+            members,
+            all: by_weight.values().sum(),
+            orders: OnceLock::new(),
+            fingerprint: hasher.finish128().as_u128(),
+        }
     }
 
-    /// Computes an order of preference over a cluster's addresses for each of the 64 hash slots that clients
-    /// are divided into, like [`NodeAssignment::new`]. Reuses the result in `cache` for the same nodes,
-    /// addresses and weights, if there is one.
+    /// Like [`NodeAssignment::new`], but reuses the assignment in `cache` for the same addresses and weights.
     pub(crate) fn new_cached(
         cluster: &Cluster,
         family: IpFamily,
         cache: &AssignmentCache,
     ) -> Arc<NodeAssignment> {
-        let members = collect_members(cluster, family);
-        let fingerprint = fingerprint_members(&members);
-        cache
-            .get(&fingerprint)
-            .cloned()
-            .unwrap_or_else(|| Arc::new(NodeAssignment::from_members(members, fingerprint)))
+        let new = NodeAssignment::new(cluster, family);
+        let assignment = cache.get(&new.fingerprint).cloned().unwrap_or_else(|| Arc::new(new));
+        // Dynamic names select their members on the query path, which must not build the table.
+        if cluster.writer.is_some() && assignment.members.len() > 1 {
+            assignment.orders();
+        }
+        assignment
     }
 
-    /// Returns the hash of the nodes, addresses and weights from which this assignment of clients to a
-    /// cluster's addresses was computed. It shows whether the assignment can be reused.
+    /// Returns the key of this assignment in an [`AssignmentCache`].
     pub fn fingerprint(&self) -> u128 {
         self.fingerprint
     }
 
-    /// Computes an order of preference over the addresses in `members` for each slot (one of 64 equal shares
-    /// of the clients). Each node comes first in a number of slots proportional to its weight.
-    fn from_members(mut members: Vec<PoolMember<'_>>, fingerprint: u128) -> NodeAssignment {
-        assign_quotas(&mut members);
-        let mut scores: Vec<(u128, u8, u8)> = Vec::with_capacity(members.len() * usize::from(SLOTS));
-        for slot in 0..SLOTS {
-            for (index, member) in (0..).zip(&members) {
-                scores.push((rendezvous_score(slot, member), slot, index));
-            }
-        }
-        scores.sort_unstable();
-        // Assign first positions by ascending score across all slots, while the slot is free and the member
-        // has quota left.
-        let mut first = [None; SLOTS as usize];
-        for &(_, slot, index) in &scores {
-            let member = &mut members[usize::from(index)];
-            let slot_first = &mut first[usize::from(slot)];
-            if slot_first.is_none() && member.quota > 0 {
-                *slot_first = Some(index);
-                member.quota -= 1;
-            }
-        }
-        // Order the remaining positions of each slot by ascending score.
-        scores.sort_by_key(|entry| entry.1); // Stable, so each slot stays sorted by score.
-        let mut orders = Vec::with_capacity(scores.len());
-        for (slot, slot_scores) in scores.chunk_by(|a, b| a.1 == b.1).enumerate() {
-            orders.extend(first[slot]);
-            orders
-                .extend(slot_scores.iter().map(|entry| entry.2).filter(|&index| Some(index) != first[slot]));
-        }
-        NodeAssignment { orders: orders.into(), member_count: members.len(), fingerprint }
-    }
-
-    /// Selects the answer for each slot (one of 64 equal shares of the clients): the first `max_addresses`
-    /// addresses that are up, in the slot's order of preference. `up_mask` returns the addresses that are up
-    /// for a slot: bit n is address n.
-    pub fn build_slot_table(&self, max_addresses: u8, up_mask: impl Fn(u8) -> u128) -> SlotTable {
-        let mut sets: Vec<u128> = Vec::new();
-        let mut set_indices = [0; SLOTS as usize];
-        for (slot, set_index) in set_indices.iter_mut().enumerate() {
-            let set = self.select_members(slot as u8, max_addresses, up_mask(slot as u8));
-            let index = sets.iter().position(|&existing| existing == set).unwrap_or_else(|| {
+    /// Selects the answer for every node slot. `up_mask` returns the members that may be served in a slot,
+    /// 0..64.
+    pub fn build_slot_table(&self, size: AnswerSize, up_mask: impl Fn(u8) -> u128) -> SlotTable {
+        let up_masks: Vec<u128> = (0..SLOTS).map(up_mask).collect();
+        let limits = up_masks.iter().filter_map(|up| self.binding_limit(size, up & self.all));
+        let slot_count = limits.min().map_or(SLOTS.into(), node_slot_count);
+        let (mut sets, mut indices) = (Vec::new(), hashbrown::HashMap::new());
+        let set_indices = (0..slot_count).map(|node_slot| {
+            let set = self.select_members(node_slot, size, up_masks[usize::from(slot_of(node_slot))]);
+            *indices.entry(set).or_insert_with(|| {
                 sets.push(set);
-                sets.len() - 1
-            });
-            *set_index = index as u8; // At most one set per slot.
-        }
-        SlotTable { set_indices, sets }
+                (sets.len() - 1) as u16 // At most one set per node slot.
+            })
+        });
+        let set_indices: Box<[u16]> = set_indices.collect();
+        SlotTable { set_indices: if sets.len() == 1 { Box::default() } else { set_indices }, sets }
     }
 
-    /// Returns the indices of all addresses, in the order of preference of `slot` (one of 64 equal shares of
-    /// the clients).
+    /// Selects the most preferred members of `up_mask` that fit in an answer.
+    pub(crate) fn select_members(&self, node_slot: u16, size: AnswerSize, up_mask: u128) -> u128 {
+        let up_mask = up_mask & self.all;
+        let Some(limit) = self.binding_limit(size, up_mask) else { return up_mask };
+        let order = self.member_order(node_slot & (node_slot_count(limit) - 1));
+        let up = order.iter().filter(|&&member| up_mask >> member & 1 == 1);
+        up.take(limit.into()).fold(0, |set, member| set | 1 << member)
+    }
+
+    /// Returns the indices of all members, in the order of preference of `node_slot`.
     #[inline]
-    pub(crate) fn member_order(&self, slot: u8) -> &[u8] {
-        &self.orders[usize::from(slot % SLOTS) * self.member_count..][..self.member_count]
+    pub(crate) fn member_order(&self, node_slot: u16) -> &[u8] {
+        &self.orders()[usize::from(node_slot % NODE_SLOTS) * self.members.len()..][..self.members.len()]
     }
 
-    /// Selects the first `max_addresses` addresses of `up_mask`, in the order of preference of `slot` (one of
-    /// 64 equal shares of the clients). In both masks, bit n is address n.
-    pub(crate) fn select_members(&self, slot: u8, max_addresses: u8, up_mask: u128) -> u128 {
-        let up_mask = self.member_order(slot).iter().filter(|&&member| up_mask >> member & 1 == 1);
-        up_mask.take(usize::from(max_addresses)).fold(0, |set, member| set | 1 << member)
+    /// Returns the number of addresses in an answer, or `None` if it has all members of `up_mask`.
+    fn binding_limit(&self, size: AnswerSize, up_mask: u128) -> Option<u8> {
+        let first = self.members.get(up_mask.trailing_zeros() as usize)?;
+        let is_weighted = size.follows_weights && up_mask & !first.same_weight != 0;
+        let limit = if is_weighted { 1 } else { size.max_addresses };
+        (up_mask.count_ones() > limit.into()).then_some(limit)
+    }
+
+    #[inline]
+    fn orders(&self) -> &[u8] {
+        self.orders.get_or_init(|| rank_members(&self.members))
     }
 }
 
-/// Collects up to [`FAMILY_ADDRESSES_MAX`] of a cluster's addresses in one IP family, each with its node's
-/// name and weight. Each address's quota (the number of client hash slots that prefer it) is left at 0.
-fn collect_members(cluster: &Cluster, family: IpFamily) -> Vec<PoolMember<'_>> {
-    let all = cluster.members(family).take(FAMILY_ADDRESSES_MAX);
-    all.map(|(node, address)| PoolMember {
-        node: &node.key,
-        weight: u64::from(node.weight),
-        scaled_weight: 0,
-        address: address.ip,
-        quota: 0,
-    })
-    .collect()
+/// Returns how many node slots answers of `limit` addresses distinguish. Longer answers reach every node with
+/// fewer slots, and each distinct answer costs memory and a DNSSEC signature.
+fn node_slot_count(limit: u8) -> u16 {
+    (NODE_SLOTS >> u16::from(limit).next_power_of_two().trailing_zeros()).max(SLOTS.into())
 }
 
-/// Hashes the node name, weight and address of each of `members`, which is everything that the assignment of
-/// clients to these addresses depends on.
-fn fingerprint_members(members: &[PoolMember<'_>]) -> u128 {
-    let mut hash = SipHasher13::new();
-    members.iter().for_each(|member| (member.node, member.weight, member.address).hash(&mut hash));
-    hash.finish128().as_u128()
-}
-
-/// Sets the number of slots (64 equal shares of the clients) in which each address comes first. Divides the
-/// slots among nodes by weight, then divides each node's slots evenly among its addresses.
+/// Sorts the members in each node slot by ascending score.
 ///
-/// Using two steps keeps a node with many addresses as close to its share as a node with one address.
-fn assign_quotas(members: &mut [PoolMember<'_>]) {
-    // Sort by key and address, so that ties do not depend on the order in the file.
-    let mut sorted: Vec<&mut PoolMember<'_>> = members.iter_mut().collect();
-    sorted.sort_by_key(|member| (member.node, member.address));
-    let mut nodes: Vec<&mut [&mut PoolMember<'_>]> = sorted.chunk_by_mut(|a, b| a.node == b.node).collect();
-    let total: u64 = nodes.iter().map(|node| node[0].weight).sum();
-    let quotient = |weight: u64| u64::from(SLOTS) * weight / total;
-    let remainder = |weight: u64| u64::from(SLOTS) * weight % total;
-    let leftover = u64::from(SLOTS) - nodes.iter().map(|node| quotient(node[0].weight)).sum::<u64>();
-    nodes.sort_by_key(|node| std::cmp::Reverse(remainder(node[0].weight))); // Stable, so ties stay sorted by key.
-    for (rank, node) in (0..).zip(nodes) {
-        let weight = node[0].weight;
-        let slots = quotient(weight) + u64::from(rank < leftover);
-        let addresses = node.len() as u64;
-        for (nth, member) in (0..).zip(node) {
-            member.scaled_weight = weight * WEIGHT_SCALE / addresses;
-            member.quota = slots / addresses + u64::from(nth < slots % addresses);
+/// A score is an exponential draw divided by the weight, so each member wins in proportion to its weight.
+/// Every member draws each of the [`QUANTILES`] exactly once, which halves the variance of its share.
+fn rank_members(members: &[PoolMember]) -> Box<[u8]> {
+    let mut sorted: Vec<(&PoolMember, u8, Vec<u16>)> =
+        members.iter().zip(0..).map(|(member, index)| (member, index, shuffle_slots(member.seed))).collect();
+    // Ties must not depend on the order in the file.
+    sorted.sort_by_key(|(member, ..)| (member.scaled_weight, member.seed));
+    // Members of equal weight have the same scores, in different slots.
+    let groups: Vec<_> = sorted.chunk_by(|a, b| a.0.scaled_weight == b.0.scaled_weight).collect();
+    let mut draws: Vec<(u64, u8, u16)> = Vec::with_capacity(groups.len() * QUANTILES.len());
+    for (group, group_index) in groups.iter().zip(0..) {
+        let weight = group[0].0.scaled_weight;
+        draws.extend(QUANTILES.iter().zip(0..).map(|(quantile, nth)| (quantile / weight, group_index, nth)));
+    }
+    draws.sort_by_key(|(score, ..)| *score);
+    let mut orders = vec![0; members.len() * QUANTILES.len()];
+    let mut next: Vec<usize> = (0..QUANTILES.len()).map(|slot| slot * members.len()).collect();
+    for (_, group_index, nth) in draws {
+        for (_, index, slots) in groups[usize::from(group_index)] {
+            let position = &mut next[usize::from(slots[usize::from(nth)])];
+            orders[*position] = *index;
+            *position += 1;
         }
     }
+    orders.into()
 }
 
-/// Returns the score of the node address `member` for `slot` (one of 64 equal shares of the clients): a
-/// deterministic draw from an exponential distribution whose rate is the address's weight. The lowest score
-/// wins, so each address wins in proportion to its weight (weighted rendezvous hashing). Uses only integers,
-/// so every machine gets the same result.
-fn rendezvous_score(slot: u8, member: &PoolMember<'_>) -> u128 {
-    let identity = match member.address {
+/// Returns all node slots in a pseudorandom order (Fisher-Yates shuffle).
+fn shuffle_slots(seed: u64) -> Vec<u16> {
+    let mut slots: Vec<u16> = (0..NODE_SLOTS).collect();
+    for last in 1..u64::from(NODE_SLOTS) {
+        let other = ((splitmix64(seed.wrapping_add(last)) >> 32) * (last + 1)) >> 32;
+        slots.swap(last as usize, other as usize);
+    }
+    slots
+}
+
+fn hash_address(address: IpAddr) -> u64 {
+    match address {
         IpAddr::V4(v4) => splitmix64((u64::from(u32::from(v4)) << 32) ^ 4),
         IpAddr::V6(v6) => {
             let v6 = u128::from(v6);
             splitmix64(splitmix64((v6 >> 64) as u64 ^ 6) ^ v6 as u64)
         }
-    };
-    let draw = splitmix64(identity ^ splitmix64(u64::from(slot))) | 1;
-    (u128::from((64 << 32) - log2_fixed_point(draw)) << 64) / u128::from(member.scaled_weight)
+    }
 }
 
 /// Returns the binary logarithm of nonzero `x` with 32 fractional bits, rounded down.
@@ -254,12 +259,14 @@ mod tests {
     use crate::topology::cluster::{Node, NodeAddress, NodeOrigin};
     use crate::topology::geo::location::GeoPoint;
 
+    const ONE: AnswerSize = AnswerSize::fixed(1);
+
     /// Builds a cluster from each node's weight and number of IPv4 addresses.
     fn test_cluster(nodes: &[(u32, u8)]) -> Cluster {
         let nodes = nodes.iter().zip(1..).map(|(&(weight, addresses), n)| Node {
             key: format!("sin-{n}").into(),
             addresses: (1..=addresses)
-                .map(|host| IpAddr::from([203, 0, 113, n * 5 + host]))
+                .map(|host| IpAddr::from([10, 0, n, host]))
                 .map(NodeAddress::new)
                 .collect(),
             weight,
@@ -275,85 +282,84 @@ mod tests {
     }
 
     fn arb_nodes() -> impl Strategy<Value = Vec<(u32, u8)>> {
-        prop::collection::vec((1..=1000u32, 1..=5u8), 1..20)
+        prop::collection::vec((prop_oneof![1..=2u32, 1..=1000u32], 1..=3u8), 2..12)
     }
 
-    /// Counts the slots whose first member is in `set`.
-    fn count_first_positions(assignment: &NodeAssignment, set: u128) -> u32 {
-        let table = assignment.build_slot_table(1, |_| u128::MAX);
-        (0..SLOTS).filter(|&slot| table.member_mask(slot) & set != 0).count() as u32
+    /// Returns the answer of each node slot.
+    fn answers(assignment: &NodeAssignment, size: AnswerSize, up: u128) -> Vec<u128> {
+        let SlotTable { set_indices, sets } = assignment.build_slot_table(size, |_| up);
+        let indices = set_indices.iter().cycle().chain(std::iter::repeat(&0));
+        indices.take(NODE_SLOTS.into()).map(|index| sets[usize::from(*index)]).collect()
+    }
+
+    /// Returns the fraction of clients that connect to one of `members`.
+    fn client_share(answers: &[u128], members: u128) -> f64 {
+        let part = |set: &u128| f64::from((set & members).count_ones()) / f64::from(set.count_ones());
+        answers.iter().map(part).sum::<f64>() / answers.len() as f64
     }
 
     proptest! {
-        // With all nodes up, no node is more than one slot from its share, however many addresses it has.
+        #![proptest_config(ProptestConfig::with_cases(24))]
+
         #[test]
-        fn node_is_within_one_slot_of_its_share_when_all_are_up(nodes in arb_nodes()) {
-            let assignment = assignment_for(&nodes);
+        fn nodes_get_clients_by_weight_however_many_addresses_they_have(nodes in arb_nodes()) {
+            let answers = answers(&assignment_for(&nodes), ONE, u128::MAX);
             let total: u32 = nodes.iter().map(|node| node.0).sum();
             let mut index = 0;
             for (weight, addresses) in nodes {
-                let set = ((1 << addresses) - 1) << index;
+                let share = client_share(&answers, ((1 << addresses) - 1) << index);
                 index += u32::from(addresses);
-                let share = 64.0 * f64::from(weight) / f64::from(total);
-                let slots = count_first_positions(&assignment, set);
-                prop_assert!((f64::from(slots) - share).abs() < 1.0, "{} slots, share {}", slots, share);
+                prop_assert!((share - f64::from(weight) / f64::from(total)).abs() < 0.04, "{}", share);
             }
         }
 
-        // Losing a node moves only its own clients: sets without it are unchanged, and sets with it keep
-        // their other members.
+        #[test]
+        fn listing_a_node_that_is_not_up_changes_no_answer(
+            nodes in arb_nodes(), max_addresses in 1..9u8, follows_weights in any::<bool>(),
+        ) {
+            let size = AnswerSize { max_addresses, follows_weights };
+            let running = assignment_for(&nodes[..nodes.len() - 1]);
+            let listed = assignment_for(&nodes);
+            prop_assert!(answers(&running, size, u128::MAX) == answers(&listed, size, running.all));
+        }
+
         #[test]
         fn losing_a_node_moves_only_its_own_clients(
-            nodes in arb_nodes(), up in any::<u128>(), max_addresses in 1..9u8, gone in any::<prop::sample::Index>(),
+            nodes in arb_nodes(), up in any::<u128>(), limit in 1..9u8, gone in any::<prop::sample::Index>(),
         ) {
             let assignment = assignment_for(&nodes);
-            let all = (1 << assignment.member_count) - 1;
-            let gone = 1 << gone.index(assignment.member_count);
-            let (before, after) = (assignment.build_slot_table(max_addresses, |_| up & all), assignment.build_slot_table(max_addresses, |_| up & all & !gone));
-            for slot in 0..SLOTS {
-                let (before, after) = (before.member_mask(slot), after.member_mask(slot));
+            let gone = 1 << gone.index(assignment.members.len());
+            let [before, after] = [up, up & !gone].map(|up| answers(&assignment, AnswerSize::fixed(limit), up));
+            for (before, after) in before.into_iter().zip(after) {
                 prop_assert_eq!(before & !gone & !after, 0);
                 prop_assert!(before & gone != 0 || before == after);
             }
         }
 
-        // Every set has `max_addresses` members, or all that are up if those are fewer, and only members that
-        // are up.
         #[test]
         fn set_has_requested_size_and_only_up_members(
-            nodes in arb_nodes(), up in any::<u128>(), max_addresses in 1..9u8,
+            nodes in arb_nodes(), up in any::<u128>(), limit in 1..9u8,
         ) {
-            let assignment = assignment_for(&nodes);
-            let up = up & ((1 << assignment.member_count) - 1);
-            let table = assignment.build_slot_table(max_addresses, |_| up);
-            for slot in 0..SLOTS {
-                prop_assert_eq!(table.member_mask(slot) & !up, 0);
-                prop_assert_eq!(table.member_mask(slot).count_ones(), u32::from(max_addresses).min(up.count_ones()));
+            let (assignment, size) = (assignment_for(&nodes), AnswerSize::fixed(limit));
+            let up = up & assignment.all;
+            for (set, node_slot) in answers(&assignment, size, up).into_iter().zip(0..) {
+                prop_assert_eq!(set & !up, 0);
+                prop_assert_eq!(set.count_ones(), u32::from(limit).min(up.count_ones()));
+                prop_assert_eq!(set, assignment.select_members(node_slot, size, up));
             }
         }
 
         #[test]
-        fn the_order_of_nodes_in_the_file_does_not_matter(nodes in arb_nodes(), up in any::<u128>()) {
+        fn the_order_of_nodes_in_the_file_does_not_matter(nodes in arb_nodes()) {
             let cluster = test_cluster(&nodes);
             let mut reversed = cluster.clone();
             reversed.nodes.reverse();
-            let addresses = |source: &Cluster, up: &dyn Fn(IpAddr) -> bool| {
+            let orders = |source: &Cluster| -> Vec<IpAddr> {
                 let all: Vec<IpAddr> = source.members(IpFamily::V4).map(|(_, address)| address.ip).collect();
-                let up = all.iter().rev().fold(0, |set, ip| set << 1 | u128::from(up(*ip)));
-                let table = NodeAssignment::new(source, IpFamily::V4).build_slot_table(3, |_| up);
-                let sets = (0..SLOTS).map(|slot| {
-                    let mut set: Vec<IpAddr> =
-                        member_indices(table.member_mask(slot)).map(|index| all[usize::from(index)]).collect();
-                    set.sort();
-                    set
-                });
-                sets.collect::<Vec<_>>()
+                let assignment = NodeAssignment::new(source, IpFamily::V4);
+                assignment.orders().iter().map(|index| all[usize::from(*index)]).collect()
             };
-            let is_up = |ip: IpAddr| {
-                let IpAddr::V4(v4) = ip else { return false };
-                up >> v4.octets()[3] & 1 == 1
-            };
-            prop_assert_eq!(addresses(&cluster, &is_up), addresses(&reversed, &is_up));
+            prop_assert!(orders(&cluster) == orders(&reversed));
         }
     }
 
@@ -361,45 +367,55 @@ mod tests {
     #[test]
     fn assignment_is_stable_across_versions() {
         let assignment = assignment_for(&[(1, 1), (2, 1), (1, 2)]);
-        let order = |slot: usize| &assignment.orders[slot * 4..][..4];
-        assert_eq!(
-            [order(0), order(1), order(31), order(63)],
-            [[2, 0, 1, 3], [0, 1, 2, 3], [1, 0, 2, 3], [0, 3, 2, 1]]
-        );
-        let digits = |numbers: &[u8]| numbers.iter().map(u8::to_string).collect::<String>();
-        let firsts: Vec<u8> = (0..64).map(|slot| order(slot)[0]).collect();
-        let golden = "2030013110102110331113011010111111112112110312100223100301121110";
-        assert_eq!(digits(&firsts), golden);
-        let table = assignment.build_slot_table(2, |_| 0b1011);
-        assert_eq!(table.sets, [0b0011, 0b1001, 0b1010]);
-        let golden = "0010101000200020220001102000022002000220020120000002000100000201";
-        assert_eq!(digits(&table.set_indices), golden);
+        let digits = |node_slot| assignment.member_order(node_slot).iter().map(u8::to_string).collect();
+        let orders: [String; 8] = [0, 1, 31, 63, 64, 511, 2048, 4095].map(digits);
+        assert_eq!(orders.join(" "), "2103 1023 0231 1032 3210 1302 1320 0132");
     }
 
     #[test]
-    fn adding_an_address_moves_few_slots() {
-        // Rendezvous hashing and quotas: a fourth equal node takes 16 slots, and at most as many again move
-        // to keep the quotas.
-        let (three, four) = (assignment_for(&[(1, 1); 3]), assignment_for(&[(1, 1); 4]));
-        let (three, four) = (three.build_slot_table(1, |_| 0b111), four.build_slot_table(1, |_| 0b1111));
-        let moved = (0..SLOTS).filter(|&slot| three.member_mask(slot) != four.member_mask(slot)).count();
-        assert!((16..=32).contains(&moved), "{moved} slots moved");
+    fn every_node_of_a_large_cluster_gets_its_share() {
+        for count in [10, 100, FAMILY_ADDRESSES_MAX] {
+            let assignment = assignment_for(&vec![(1, 1); count]);
+            for limit in [1, 2, 3, 8, 64] {
+                let answers = answers(&assignment, AnswerSize::fixed(limit), u128::MAX);
+                let tolerance = if count == 10 { 0.15 } else { 0.65 };
+                for member in 0..count {
+                    let ratio = client_share(&answers, 1 << member) * count as f64;
+                    assert!(
+                        (ratio - 1.0).abs() < tolerance,
+                        "{member} of {count}, answers = {limit}: {ratio}"
+                    );
+                }
+            }
+        }
     }
 
     #[test]
-    fn later_positions_follow_the_weights() {
-        // Without the first node, its clients go to the others in proportion to their weights.
-        let assignment = assignment_for(&[(300, 1), (900, 1), (100, 1)]);
-        let table = assignment.build_slot_table(1, |_| 0b101);
-        let heavy = (0..SLOTS).filter(|&slot| table.member_mask(slot) == 1).count();
-        assert!((43..=53).contains(&heavy), "expected about 48 of 64 slots, got {heavy}");
+    fn clients_of_a_failed_node_follow_the_remaining_weights() {
+        let answers = answers(&assignment_for(&[(300, 1), (900, 1), (100, 1)]), ONE, 0b101);
+        assert!((client_share(&answers, 1) - 0.75).abs() < 0.02);
+    }
+
+    #[test]
+    fn answers_are_shortened_only_while_the_weights_in_rotation_differ() {
+        let assignment = assignment_for(&[(8, 1), (1, 1), (1, 1)]);
+        let size = AnswerSize { max_addresses: 8, follows_weights: true };
+        assert_eq!(answers(&assignment, size, 0b111), answers(&assignment, ONE, 0b111));
+        assert_eq!(assignment.build_slot_table(size, |_| 0b110).sets, [0b110]);
+    }
+
+    #[test]
+    fn a_pool_that_fits_in_an_answer_needs_no_tables() {
+        let assignment = assignment_for(&[(1, 1); 8]);
+        let table = assignment.build_slot_table(AnswerSize::fixed(8), |_| u128::MAX);
+        assert_eq!(table, SlotTable { set_indices: Box::default(), sets: vec![0xff] });
+        assert!(assignment.orders.get().is_none());
     }
 
     #[test]
     fn a_cluster_without_the_family_has_one_empty_set() {
-        let table =
-            NodeAssignment::new(&test_cluster(&[(1, 1)]), IpFamily::V6).build_slot_table(8, |_| u128::MAX);
-        assert_eq!((table.sets.as_slice(), table.member_mask(63)), ([0].as_slice(), 0));
+        let assignment = NodeAssignment::new(&test_cluster(&[(1, 1)]), IpFamily::V6);
+        assert_eq!(assignment.build_slot_table(ONE, |_| u128::MAX).sets, [0]);
     }
 
     #[test]
@@ -420,10 +436,6 @@ mod tests {
         for other in
             [test_cluster(&[(1, 1), (3, 1)]), test_cluster(&[(1, 1)]), test_cluster(&[(1, 2), (2, 1)])]
         {
-            assert_eq!(
-                *NodeAssignment::new_cached(&other, IpFamily::V4, &cache),
-                NodeAssignment::new(&other, IpFamily::V4)
-            );
             assert_ne!(
                 NodeAssignment::new_cached(&other, IpFamily::V4, &cache).fingerprint(),
                 original.fingerprint()

@@ -2,7 +2,7 @@
 //! cluster that a rule puts first costs no more than the best one.)
 
 use super::prefix_match::{PrefixMatch, PrefixMatchTable};
-use super::ranker::{ClientCosts, ClusterRanker, CostBasis};
+use super::ranker::{ClientCosts, ClusterRanker};
 use super::rules::{Policy, RttSource};
 use crate::topology::cluster::{ClusterId, Inventory, IpFamily};
 use crate::topology::geo::location::GeoLocation;
@@ -61,8 +61,6 @@ impl<'a> PathCosts<'a> {
         let prefix_match =
             self.prefix_matches.as_ref().map_or(&no_match, |table| &table.matches[match_id as usize]);
         self.ranker.compute_costs(location, prefix_match, &mut self.client_costs);
-        let is_known = self.client_costs.basis != CostBasis::FileOrder
-            && self.ranker.has_known_cost(position, &self.client_costs);
-        is_known.then(|| self.client_costs.cost_ms(position))
+        self.ranker.path_ms(position, &self.client_costs)
     }
 }

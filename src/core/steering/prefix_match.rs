@@ -196,6 +196,7 @@ pub(super) mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::steering::distance::DistanceModel;
     use crate::steering::rules::{ClientMatch, PolicyRule, RttRow, RuleOrder, SpreadPrefixLen};
 
     /// Builds a test routing policy over the first `cluster_count` clusters, with no rules or measured RTTs.
@@ -209,6 +210,7 @@ pub(super) mod tests {
             default_share: None,
             spread: SpreadPrefixLen::default(),
             ecs: true,
+            distance: DistanceModel::GreatCircle,
             rtt_rows: Vec::new(),
             rtt_date: None,
             rtt_margin: Duration::from_millis(20),

@@ -4,15 +4,13 @@
 //! distance -> estimated RTT in ms                (file order if the client has no coordinates)
 //!   the RTT table instead, if another cluster beats the nearest by more than the margin
 //!     the first matching rule: prefer, only
-//!       head: by cost     tail: by distance to the best cluster that the rule does not list
+//!       head: by cost     tail: by distance from the nearest hub, or from the best cluster that no rule lists
 //! ```
 
 use std::net::IpAddr;
 
 use super::prefix_match::PrefixMatch;
-use super::ranker::{
-    ClassGranularity, ClientClass, ClientCosts, ClusterRanker, CostBasis, RankReason, estimate_rtt_ms,
-};
+use super::ranker::{ClassGranularity, ClientClass, ClientCosts, ClusterRanker, CostBasis, RankReason};
 use super::rules::Policy;
 use crate::topology::cluster::{ClusterId, Inventory};
 use crate::topology::geo::location::GeoLocation;
@@ -29,7 +27,7 @@ pub struct ClientRanking {
 }
 
 /// One cluster in a client's ranking.
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct RankedCluster {
     /// The cluster.
     pub cluster: ClusterId,
@@ -37,6 +35,8 @@ pub struct RankedCluster {
     pub distance_km: Option<f64>,
     /// The RTT estimated from the distance, in ms.
     pub estimate_ms: Option<f64>,
+    /// The hubs on the assumed path; empty if it is direct.
+    pub via: Vec<&'static str>,
     /// The RTT row for this client and cluster, even if it was not used, as an index into
     /// [`Policy::rtt_rows`].
     pub rtt_row: Option<usize>,
@@ -73,7 +73,8 @@ pub fn rank_clusters(
         RankedCluster {
             cluster: candidates[position],
             distance_km,
-            estimate_ms: distance_km.map(estimate_rtt_ms),
+            estimate_ms: distance_km.map(|km| policy.distance.estimate_rtt_ms(km)),
+            via: ranker.hub_names(position, &client_costs),
             rtt_row: client_costs.rtt_rows[position].map(|row| row as usize),
             cost_ms,
             reason: class.rank_reason(rank),
@@ -87,6 +88,7 @@ pub(super) mod tests {
     use std::time::Duration;
 
     use super::*;
+    use crate::steering::distance::DistanceModel;
     use crate::steering::prefix_match::tests::{prefix_rule, test_policy};
     use crate::steering::rules::{ClientMatch, PolicyRule, RttRow, RttSource, RuleOrder};
     use crate::topology::cluster::Cluster;
@@ -188,6 +190,30 @@ pub(super) mod tests {
         assert_eq!(cluster_keys(&ranking), "jkt sin bkk fra par gru");
         assert!(ranking.order[3].distance_km > ranking.order[5].distance_km);
         assert!(ranking.order.is_sorted_by(|a, b| a.cost_ms <= b.cost_ms), "costs must not decrease");
+    }
+
+    #[test]
+    fn backbone_orders_the_whole_list_by_the_distance_from_the_client() {
+        let mut policy = Policy { distance: DistanceModel::Backbone, ..test_policy(6) };
+        let mumbai = location_at("IN", Continent::Asia, 19.08, 72.88);
+        let los_angeles = location_at("US", Continent::NorthAmerica, 34.05, -118.24);
+        for client in [mumbai, los_angeles, kuala_lumpur(), rio()] {
+            let order = ranking_for(&policy, &client).order;
+            assert!(order.is_sorted_by(|a, b| a.distance_km <= b.distance_km), "{order:?}");
+        }
+        let all = RuleOrder::Only(policy.clusters.clone());
+        let expected = cluster_keys(&ranking_for(&policy, &los_angeles));
+        policy.rules = vec![PolicyRule { distance_groups: vec![0..6], ..country_rule("US", all) }];
+        assert_eq!(cluster_keys(&ranking_for(&policy, &los_angeles)), expected);
+    }
+
+    #[test]
+    fn rules_and_measured_rtts_override_the_backbone() {
+        let rtts = policy_with_rtts(&[("sin", 90.0), ("bkk", 30.0)]);
+        let mut policy = Policy { distance: DistanceModel::Backbone, ..rtts };
+        assert_eq!(&cluster_keys(&ranking_for(&policy, &kuala_lumpur()))[..3], "bkk");
+        policy.rules = vec![country_rule("MY", RuleOrder::Prefer(vec![cluster_id("gru")]))];
+        assert_eq!(&cluster_keys(&ranking_for(&policy, &kuala_lumpur()))[..7], "gru bkk");
     }
 
     /// Checks that a client with an unknown location gets the clusters in configuration order, after any that

@@ -5,13 +5,13 @@ use std::cmp::{Ordering, Reverse};
 use std::collections::{HashMap, HashSet};
 
 use super::client_classes::AllowedClusters;
+use super::distance::{PathEnd, SiteDistances};
 use super::prefix_match::PrefixMatch;
 use super::rtt_lookup::RttIndex;
 use super::rule_index::RuleIndex;
 use super::rules::{ClientMatch, Policy, PolicyRule, RuleOrder};
 use crate::topology::cluster::{ClusterId, Inventory};
 use crate::topology::geo::location::GeoLocation;
-use crate::topology::geo::vector::UnitVector;
 
 /// The number of leading clusters that clients must have in common to share a list.
 pub(crate) const HEAD_LEN: usize = 3;
@@ -19,27 +19,10 @@ pub(crate) const HEAD_LEN: usize = 3;
 /// bucket.
 pub(crate) const GAP_THRESHOLDS_MS: [f64; 3] = [5.0, 20.0, 60.0];
 
-/// The round-trip time of light in one kilometer of fiber: 10 µs (at 200,000 km/s).
-const FIBER_MS_PER_KM: f64 = 0.01;
-/// The ratio of real latency to that of light in a straight fiber. This is a rule of thumb from measurement
-/// studies (Bozkurt, Aqeel, Bhattacherjee, Chandrasekaran, Godfrey, Laughlin, Maggs, Singla: "Dissecting
-/// Latency in the Internet's Fiber Infrastructure", 2018).
-const LATENCY_INFLATION: f64 = 2.1;
-
-/// Estimates the RTT over a great-circle distance.
-pub fn estimate_rtt_ms(distance_km: f64) -> f64 {
-    distance_km * FIBER_MS_PER_KM * LATENCY_INFLATION
-}
-
-/// Returns the lowest possible RTT over a distance: that of light in a straight fiber.
-pub(crate) fn speed_of_light_rtt_ms(distance_km: f64) -> f64 {
-    distance_km * FIBER_MS_PER_KM
-}
-
 /// What a client's costs are based on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CostBasis {
-    /// Great-circle distance.
+    /// The policy's distance.
     Estimate,
     /// Measured RTTs, because they show another cluster beating the nearest by more than the margin.
     Measured,
@@ -54,7 +37,8 @@ pub enum RankReason {
     Rule,
     /// The cluster's cost.
     Cost,
-    /// The cluster's distance to the best cluster, which determines the order after the head of the list.
+    /// The cluster's distance from the client's nearest hub or, without one, from the best cluster. It
+    /// determines the order after the head of the list.
     Proximity,
     /// The cluster's position in the policy.
     FileOrder,
@@ -64,9 +48,6 @@ pub enum RankReason {
 pub(crate) const NO_VANTAGE: u8 = u8::MAX;
 /// The share index of a list whose clients are not split.
 pub(crate) const NO_SHARE: u8 = u8::MAX;
-/// The distance to a cluster without a location. It exceeds any distance on earth, so that the cluster ranks
-/// last.
-const UNLOCATED_DISTANCE_KM: f64 = 20_040.0;
 
 /// How finely clients are classified.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -131,7 +112,8 @@ impl ClientClass {
 /// The order of the clusters after the head.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 enum TailOrder {
-    /// By distance to this cluster, which is the best of those that no rule lists.
+    /// By distance from the client's nearest hub, or from the best cluster that no rule lists, as an index into
+    /// [`ClusterRanker::neighbors`].
     NearestTo(usize),
     /// In file order.
     AsConfigured,
@@ -143,6 +125,8 @@ enum TailOrder {
 /// A client's cost for each cluster, indexed by position among the candidates.
 #[derive(Debug)]
 pub(super) struct ClientCosts {
+    /// Where distances are measured from; `None` if the client's coordinates are unknown.
+    origin: Option<PathEnd>,
     /// The distances; empty if the client's coordinates are unknown.
     pub(super) distance_km: Vec<f64>,
     /// For each candidate, the row of the RTT table that applies.
@@ -157,14 +141,6 @@ pub(super) struct ClientCosts {
     head_ms: Vec<f64>,
     /// All candidates, cheapest first; empty until [`ClusterRanker::sort_by_cost`] fills it.
     sorted_by_cost: Vec<usize>,
-}
-
-impl ClientCosts {
-    /// Returns the client's measured or estimated RTT, in ms, to the cluster at index `position` among those
-    /// being ranked.
-    pub(super) fn cost_ms(&self, position: usize) -> f64 {
-        self.cost_ms[position]
-    }
 }
 
 impl ClientCosts {
@@ -188,6 +164,7 @@ impl Default for ClientCosts {
         let (rows, cheapest) = (Vec::new(), Vec::new());
         let (basis, vantage) = (CostBasis::FileOrder, NO_VANTAGE);
         ClientCosts {
+            origin: None,
             distance_km,
             rtt_rows: rows,
             cost_ms,
@@ -205,11 +182,13 @@ impl Default for ClientCosts {
 pub(super) struct ClusterRanker<'a> {
     policy: &'a Policy,
     candidates: &'a [ClusterId],
-    /// The location of each candidate, if known.
-    points: Vec<Option<UnitVector>>,
-    vantages: Vec<UnitVector>,
-    /// For each candidate, all candidates sorted by distance to it.
+    /// The locations of the candidates.
+    sites: SiteDistances,
+    vantages: SiteDistances,
+    /// All candidates sorted by distance: from each candidate, and then from the backbone's hubs.
     neighbors: Vec<Vec<usize>>,
+    /// For each hub, an index into `neighbors`.
+    hub_neighbors: Vec<usize>,
     rules: RuleIndex<'a>,
     /// For each rule, the groups of candidates that it lists, in its order. `extend_by_rule` sorts within a
     /// group.
@@ -228,23 +207,26 @@ impl<'a> ClusterRanker<'a> {
         candidates: &'a [ClusterId],
         inventory: &Inventory,
     ) -> ClusterRanker<'a> {
-        let points: Vec<Option<UnitVector>> =
-            candidates.iter().map(|&id| inventory.cluster(id).location.map(UnitVector::from_point)).collect();
-        let nearest_to = |from: &Option<UnitVector>| {
-            let meters = |to: &Option<UnitVector>| {
-                from.zip(*to).map_or(u32::MAX, |(from, to)| from.distance_meters(to) as u32)
-            };
-            let mut all: Vec<(u32, usize)> = points.iter().map(meters).zip(0..).collect();
-            all.sort_unstable();
-            all.into_iter().map(|(_, to)| to).collect()
+        let sites =
+            SiteDistances::new(policy.distance, candidates.iter().map(|&id| inventory.cluster(id).location));
+        let mut neighbors: Vec<Vec<usize>> =
+            (0..candidates.len()).map(|site| sites.sort_by_distance(sites.site_origin(site))).collect();
+        // Hubs with the same order share it, so that their clients can share a list.
+        let mut order_indices = HashMap::new();
+        let index_of_order = |hub| {
+            *order_indices.entry(sites.sort_by_distance(Some(hub))).or_insert_with_key(|order| {
+                neighbors.push(order.clone());
+                neighbors.len() - 1
+            })
         };
-        let neighbors = points.iter().map(nearest_to).collect();
+        let hub_neighbors = sites.hub_origins().map(index_of_order).collect();
         let positions: HashMap<ClusterId, usize> =
             candidates.iter().enumerate().map(|(position, &id)| (id, position)).collect();
         ClusterRanker {
             policy,
             candidates,
             neighbors,
+            hub_neighbors,
             rules: RuleIndex::new(&policy.rules),
             listed_groups: policy.rules.iter().map(|rule| listed_groups(rule, &positions)).collect(),
             allowed: policy
@@ -255,8 +237,8 @@ impl<'a> ClusterRanker<'a> {
                 .collect(),
             rtt_index: RttIndex::new(policy, candidates),
             margin_ms: policy.rtt_margin.as_secs_f64() * 1000.0,
-            vantages: policy.vantages.iter().map(|&point| UnitVector::from_point(point)).collect(),
-            points,
+            vantages: SiteDistances::new(policy.distance, policy.vantages.iter().copied().map(Some)),
+            sites,
         }
     }
 
@@ -291,6 +273,7 @@ impl<'a> ClusterRanker<'a> {
         client_costs: &mut ClientCosts,
     ) {
         let ClientCosts {
+            origin,
             distance_km,
             rtt_rows: rows,
             cost_ms,
@@ -303,17 +286,13 @@ impl<'a> ClusterRanker<'a> {
         cheapest.clear();
         distance_km.clear();
         *vantage = NO_VANTAGE;
-        if let Some(client) = location.point {
-            let client = UnitVector::from_point(client);
-            let vantages = (0..NO_VANTAGE).zip(&self.vantages);
-            let nearest =
-                vantages.min_by(|a, b| client.distance_meters(*a.1).total_cmp(&client.distance_meters(*b.1)));
-            *vantage = nearest.map_or(NO_VANTAGE, |(index, _)| index);
-            let km = |point: &Option<UnitVector>| {
-                point.map_or(UNLOCATED_DISTANCE_KM, |point| client.distance_meters(point) / 1000.0)
-            };
-            distance_km.extend(self.points.iter().map(km));
+        *origin = location.point.map(|point| self.policy.distance.origin(point, location.country));
+        if let Some(origin) = origin {
+            let vantages = (0..NO_VANTAGE).zip(self.vantages.distances_km(origin));
+            *vantage = vantages.min_by(|a, b| a.1.total_cmp(&b.1)).map_or(NO_VANTAGE, |(index, _)| index);
+            distance_km.extend(self.sites.distances_km(origin));
         }
+        let estimate_rtt_ms = |km: f64| self.policy.distance.estimate_rtt_ms(km);
         let is_measured = self.rtt_index.find_rows(location, prefix_match, rows);
         *is_unlocated = location.point.is_none() && location.country.is_none() && !is_measured;
         cost_ms.clear();
@@ -375,9 +354,12 @@ impl<'a> ClusterRanker<'a> {
                 let len = granularity.head_len.max(*listed_count + granularity.min_unlisted);
                 self.extend_by_cost(head, len, None, client_costs);
                 // At the coarsest granularity, the rule's first cluster counts as the best.
-                head.get(*listed_count)
-                    .or(head.first())
-                    .map_or(TailOrder::Empty, |&best| TailOrder::NearestTo(best))
+                match head.get(*listed_count).or(head.first()) {
+                    None => TailOrder::Empty,
+                    // With at most one cluster left, all orders are the same.
+                    Some(&best) if head.len() + 1 >= self.candidates.len() => TailOrder::NearestTo(best),
+                    Some(&best) => TailOrder::NearestTo(self.tail_origin(best, granularity, client_costs)),
+                }
             }
         };
         *gaps = [0; HEAD_LEN];
@@ -390,6 +372,18 @@ impl<'a> ClusterRanker<'a> {
             }
             client_costs.head_ms = costs;
         }
+    }
+
+    /// Returns the index into `neighbors` that orders the clusters after a client's best ones. The client's
+    /// own distances would make too many lists; those of its nearest hub are almost the same.
+    fn tail_origin(&self, best: usize, granularity: ClassGranularity, client_costs: &ClientCosts) -> usize {
+        let hub = client_costs.origin.as_ref().and_then(PathEnd::nearest_hub);
+        hub.filter(|_| granularity == ClassGranularity::FINEST).map_or(best, |hub| self.hub_neighbors[hub])
+    }
+
+    /// Returns the hubs on the client's assumed path to the candidate at `position`.
+    pub(super) fn hub_names(&self, position: usize, client_costs: &ClientCosts) -> Vec<&'static str> {
+        client_costs.origin.map(|origin| self.sites.hub_names(&origin, position)).unwrap_or_default()
     }
 
     /// Sorts the clusters by a client's RTT to them and caches the order in `client_costs`, unless it is
@@ -407,8 +401,7 @@ impl<'a> ClusterRanker<'a> {
     ///
     /// A rule can list groups of interchangeable clusters. In the first such group, the
     /// `granularity.head_len` clusters with the lowest RTT from the client come first. The rest of that group
-    /// and all later groups are sorted by distance to the lowest-RTT cluster rather than to the client, so
-    /// that more clients can share one list.
+    /// and all later groups are sorted like the tail of the list: see [`ClusterRanker::tail_origin`].
     fn extend_by_rule(
         &self,
         head: &mut Vec<usize>,
@@ -428,7 +421,8 @@ impl<'a> ClusterRanker<'a> {
                 self.extend_by_cost(head, len, Some(group), client_costs);
             }
             let cheapest = *cheapest.get_or_insert_with(|| head[first]);
-            let rest = self.neighbors[cheapest].iter().filter(|position| group.contains(position));
+            let origin = self.tail_origin(cheapest, granularity, client_costs);
+            let rest = self.neighbors[origin].iter().filter(|position| group.contains(position));
             for position in rest {
                 if !head[first..].contains(position) {
                     head.push(*position);
@@ -526,13 +520,21 @@ impl<'a> ClusterRanker<'a> {
         }
     }
 
+    /// Returns the client's measured or estimated RTT to the candidate at `position`, regardless of its rank,
+    /// or `None` if there is neither.
+    pub(super) fn path_ms(&self, position: usize, client_costs: &ClientCosts) -> Option<f64> {
+        let is_known =
+            client_costs.basis != CostBasis::FileOrder && self.has_known_cost(position, client_costs);
+        is_known.then(|| client_costs.cost_ms[position])
+    }
+
     /// Returns whether the client's cost (measured or estimated RTT) for the cluster at index `position` is
     /// meaningful. It is not if the cluster has no location and no measurement, unless clusters are ranked in
     /// configuration order.
-    pub(super) fn has_known_cost(&self, position: usize, client_costs: &ClientCosts) -> bool {
+    fn has_known_cost(&self, position: usize, client_costs: &ClientCosts) -> bool {
         let is_measured =
             client_costs.basis == CostBasis::Measured && client_costs.rtt_rows[position].is_some();
-        self.points[position].is_some() || is_measured || client_costs.basis == CostBasis::FileOrder
+        self.sites.is_located(position) || is_measured || client_costs.basis == CostBasis::FileOrder
     }
 }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 
+use super::distance::DistanceModel;
 use super::shares::{ShareId, TrafficShare};
 use crate::topology::cluster::ClusterId;
 use crate::topology::geo::location::{Continent, Country, GeoLocation, GeoPoint, Prefix, Subdivision};
@@ -33,6 +34,8 @@ pub struct Policy {
     pub spread: SpreadPrefixLen,
     /// Whether EDNS Client Subnet is used. Otherwise the resolver's address decides, and the scope is 0.
     pub ecs: bool,
+    /// How distances to clusters are measured.
+    pub distance: DistanceModel,
     /// The RTT table: measured round-trip times.
     pub rtt_rows: Vec<RttRow>,
     /// The date of the RTT table, if it has one.

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::dns::wire::name::Name;
+use crate::steering::node_assignment::AnswerSize;
 use crate::steering::rules::PolicyId;
 use crate::topology::cluster::{CheckId, ClusterId, FailbackMode, Inventory};
 
@@ -21,8 +22,8 @@ pub struct Service {
     pub check: Option<CheckId>,
     /// The TTL of the answers in seconds; 1..=86400, default 20.
     pub ttl_secs: u32,
-    /// The maximum number of addresses in an answer; 1..=64, default 8.
-    pub max_addresses: u8,
+    /// The number of addresses in an answer; by default, up to 8.
+    pub answers: AnswerSize,
     /// What the service answers when all nodes in the ranked list are down.
     pub all_down: AllDownAction,
     /// What IPv6 clients get if some clusters of the policy lack IPv6.

@@ -144,15 +144,17 @@ pub(crate) fn bucket_fraction(buckets: &Range<u16>) -> f64 {
 /// cost, as clusters that a rule prefers do. Otherwise any latency penalty would sort the list again and undo
 /// the split.
 fn promote_clusters(list: &RankedList, clusters: &[ClusterId]) -> RankedList {
-    let ranked = || list.clusters.iter().copied().zip(list.costs_ms.iter().copied());
-    let (first, rest): (Vec<_>, Vec<_>) = ranked().partition(|(id, _)| clusters.contains(id));
-    let mut all: Vec<(ClusterId, f32)> = first.into_iter().chain(rest).collect();
-    for rank in (1..all.len()).rev() {
-        all[rank - 1].1 = all[rank - 1].1.min(all[rank].1);
+    let mut ranks: Vec<usize> = (0..list.clusters.len()).collect();
+    ranks.sort_by_key(|rank| !clusters.contains(&list.clusters[*rank]));
+    let reorder = |values: &[f32]| -> Box<[f32]> { ranks.iter().map(|rank| values[*rank]).collect() };
+    let mut costs_ms = reorder(&list.costs_ms);
+    for rank in (1..costs_ms.len()).rev() {
+        costs_ms[rank - 1] = costs_ms[rank - 1].min(costs_ms[rank]);
     }
     RankedList {
-        clusters: all.iter().map(|(id, _)| *id).collect(),
-        costs_ms: all.iter().map(|(_, ms)| *ms).collect(),
+        clusters: ranks.iter().map(|rank| list.clusters[*rank]).collect(),
+        costs_ms,
+        path_ms: reorder(&list.path_ms),
         ..*list
     }
 }
@@ -181,6 +183,7 @@ mod tests {
         let list = RankedList {
             clusters: cluster_ids(&[0, 1, 2, 3]).into(),
             costs_ms: [10.0, 20.0, 30.0, 40.0].into(),
+            path_ms: [10.0, 20.0, 30.0, 40.0].into(),
             ..RankedList::default()
         };
         let base =
@@ -197,6 +200,7 @@ mod tests {
             (&cluster_ids(&[0, 1, 2, 3])[..], &cluster_ids(&[2, 3, 0, 1])[..])
         );
         assert_eq!(*list_for(900).costs_ms, [10.0, 10.0, 10.0, 20.0], "costs must not decrease");
+        assert_eq!(*list_for(900).path_ms, [30.0, 40.0, 10.0, 20.0]);
         let all: Vec<_> = split
             .bucket_lists(0)
             .map(|(buckets, list)| (bucket_fraction(&buckets), split.list_weights[0][list as usize]))

@@ -1,6 +1,7 @@
 //! Hashes a client's network to one of 64 slots, which divide a policy's clients evenly.
 //!
-//! A second hash of the same network selects one of 1000 buckets, for traffic shares between clusters. Both
+//! Six more bits of the hash divide each slot into 64 node slots, which select the nodes within a cluster. A
+//! second hash of the same network selects one of 1000 buckets, for traffic shares between clusters. Both
 //! hashes must never change, so that nameservers of different versions agree. See docs/design.md, "Slots and
 //! shares".
 
@@ -8,33 +9,39 @@ use std::net::IpAddr;
 
 /// The number of slots, so that a mask of them fits a `u64`.
 pub const SLOTS: u8 = 64;
+/// The number of node slots: 32 for each address of the largest pool.
+pub const NODE_SLOTS: u16 = 4096;
 /// The prefix length of a resolver's IPv4 address that determines its slot if a query has no client subnet.
 pub(crate) const RESOLVER_PREFIX_LEN_V4: u8 = 24;
 /// The prefix length of a resolver's IPv6 address that determines its slot if a query has no client subnet.
 pub(crate) const RESOLVER_PREFIX_LEN_V6: u8 = 48;
 
-/// Hashes the first `prefix_len` bits (at most 32) of an IPv4 address to a slot, 0..64: one of 64 equal
-/// shares of the clients.
+/// Hashes the first `prefix_len` bits (at most 32) of an IPv4 address to a node slot.
 #[inline]
-pub(crate) fn slot_v4(address: u32, prefix_len: u8) -> u8 {
-    hash_to_slot(mask_to_prefix(u64::from(address) << 32, prefix_len.min(32)) ^ 4)
+pub(crate) fn node_slot_v4(address: u32, prefix_len: u8) -> u16 {
+    hash_to_node_slot(mask_to_prefix(u64::from(address) << 32, prefix_len.min(32)) ^ 4)
 }
 
-/// Hashes the first `prefix_len` bits (at most 64) of an IPv6 address, given as its upper 64 bits, to a slot,
-/// 0..64: one of 64 equal shares of the clients.
+/// Hashes the first `prefix_len` bits (at most 64) of an IPv6 address, given as its upper 64 bits, to a node
+/// slot.
 #[inline]
-pub(crate) fn slot_v6(upper: u64, prefix_len: u8) -> u8 {
-    hash_to_slot(mask_to_prefix(upper, prefix_len) ^ 6)
+pub(crate) fn node_slot_v6(upper: u64, prefix_len: u8) -> u16 {
+    hash_to_node_slot(mask_to_prefix(upper, prefix_len) ^ 6)
 }
 
-/// Hashes a resolver's /24 or /48 to a slot (one of 64 equal shares of the clients), for a query that has no
-/// client subnet.
+/// Hashes a resolver's /24 or /48 to a node slot, for a query that has no client subnet.
 #[inline]
-pub(crate) fn slot_for_resolver(address: IpAddr) -> u8 {
+pub(crate) fn node_slot_for_resolver(address: IpAddr) -> u16 {
     match address {
-        IpAddr::V4(v4) => slot_v4(v4.into(), RESOLVER_PREFIX_LEN_V4),
-        IpAddr::V6(v6) => slot_v6((u128::from(v6) >> 64) as u64, RESOLVER_PREFIX_LEN_V6),
+        IpAddr::V4(v4) => node_slot_v4(v4.into(), RESOLVER_PREFIX_LEN_V4),
+        IpAddr::V6(v6) => node_slot_v6((u128::from(v6) >> 64) as u64, RESOLVER_PREFIX_LEN_V6),
     }
+}
+
+/// Returns the slot that contains a node slot.
+#[inline]
+pub(crate) fn slot_of(node_slot: u16) -> u8 {
+    node_slot as u8 % SLOTS
 }
 
 /// The number of buckets that shares divide clients into; each is 0.1%.
@@ -57,11 +64,10 @@ pub(crate) fn share_bucket_for_resolver(address: IpAddr) -> u16 {
     share_bucket(address, if address.is_ipv4() { RESOLVER_PREFIX_LEN_V4 } else { RESOLVER_PREFIX_LEN_V6 })
 }
 
-/// Maps `key`, which identifies a client's network, to a slot (one of 64 equal shares of the clients): the
-/// top six bits of its hash.
+/// Hashes `key`, which identifies a client's network. The top six bits of the hash become the slot.
 #[inline]
-fn hash_to_slot(key: u64) -> u8 {
-    (splitmix64(key) >> 58) as u8
+fn hash_to_node_slot(key: u64) -> u16 {
+    splitmix64(key).rotate_left(SLOTS.ilog2()) as u16 % NODE_SLOTS
 }
 
 /// Clears all but the first `prefix_len` bits of `key`, the leading 64 bits of an IP address.
@@ -83,10 +89,10 @@ pub(crate) fn splitmix64(mut z: u64) -> u64 {
 mod tests {
     use super::*;
 
-    fn slot_for(address: &str, prefix_len: u8) -> u8 {
+    fn slot_for(address: &str, prefix_len: u8) -> u16 {
         match address.parse().unwrap() {
-            IpAddr::V4(v4) => slot_v4(v4.into(), prefix_len),
-            IpAddr::V6(v6) => slot_v6((u128::from(v6) >> 64) as u64, prefix_len),
+            IpAddr::V4(v4) => node_slot_v4(v4.into(), prefix_len),
+            IpAddr::V6(v6) => node_slot_v6((u128::from(v6) >> 64) as u64, prefix_len),
         }
     }
 
@@ -106,8 +112,9 @@ mod tests {
             ("2001:db8:1:200::", 56, 11),
         ];
         for (address, prefix_len, slot) in golden {
-            assert_eq!(slot_for(address, prefix_len), slot, "{address}/{prefix_len}");
+            assert_eq!(slot_of(slot_for(address, prefix_len)), slot, "{address}/{prefix_len}");
         }
+        assert_eq!([slot_for("192.0.2.0", 24), slot_for("2001:db8::", 40)], [1430, 3014]);
     }
 
     /// Golden values. If this fails, nameservers of different versions would disagree.
@@ -125,7 +132,7 @@ mod tests {
         for network in 0..1u32 << 20 {
             let address = network << 12;
             let tenth = share_bucket(IpAddr::V4(address.into()), 20) / 100;
-            tenths[usize::from(slot_v4(address, 20))][usize::from(tenth)] += 1;
+            tenths[usize::from(slot_of(node_slot_v4(address, 20)))][usize::from(tenth)] += 1;
         }
         let mean = f64::from(1 << 20) / 640.0;
         for (slot, tenths) in tenths.iter().enumerate() {
@@ -138,8 +145,8 @@ mod tests {
     fn host_bits_do_not_affect_the_slot() {
         assert_eq!(slot_for("192.0.2.77", 24), slot_for("192.0.2.0", 24));
         assert_eq!(slot_for("2001:db8:1:2ff::1", 56), slot_for("2001:db8:1:200::", 56));
-        assert_eq!(slot_for_resolver("192.0.2.53".parse().unwrap()), slot_for("192.0.2.0", 24));
-        assert_eq!(slot_for_resolver("2001:db8:1:2::53".parse().unwrap()), slot_for("2001:db8:1::", 48));
+        assert_eq!(node_slot_for_resolver("192.0.2.53".parse().unwrap()), slot_for("192.0.2.0", 24));
+        assert_eq!(node_slot_for_resolver("2001:db8:1:2::53".parse().unwrap()), slot_for("2001:db8:1::", 48));
     }
 
     #[test]
@@ -147,7 +154,8 @@ mod tests {
         for prefix_len in [16, 20] {
             let mut clients = [0u32; SLOTS as usize];
             for network in 0..1u32 << prefix_len {
-                clients[usize::from(slot_v4(network << (32 - prefix_len), prefix_len as u8))] += 1;
+                clients
+                    [usize::from(slot_of(node_slot_v4(network << (32 - prefix_len), prefix_len as u8)))] += 1;
             }
             let mean = f64::from(1 << (prefix_len - 6));
             for (slot, &count) in clients.iter().enumerate() {

@@ -435,4 +435,9 @@ impl Cluster {
         let all = nodes.flat_map(|node| node.addresses.iter().map(move |address| (node, address)));
         all.filter(move |(_, address)| IpFamily::from_address(address.ip) == family)
     }
+
+    /// Returns whether any two nodes differ in weight.
+    pub fn has_unequal_weights(&self) -> bool {
+        self.nodes.windows(2).any(|pair| pair[0].weight != pair[1].weight)
+    }
 }

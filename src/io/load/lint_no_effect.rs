@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
-use steerdns_config::diagnostic::Diagnostic;
+use steerdns_config::diagnostic::{Diagnostic, SourceSpan};
 use steerdns_config::text::wording::format_count;
 use steerdns_config::validate::DefinitionSpans;
 use steerdns_core::authority::plan::{ClientMapping, Plan, PoolKind};
@@ -11,7 +11,7 @@ use steerdns_core::authority::snapshot::Snapshot;
 use steerdns_core::steering::client_classes::RankedList;
 use steerdns_core::steering::node_assignment::NodeAssignment;
 use steerdns_core::steering::rules::{ClientMatch, Policy};
-use steerdns_core::steering::slots::SLOTS;
+use steerdns_core::steering::slots::NODE_SLOTS;
 use steerdns_core::steering::unused_rules::UnusedRuleReason;
 use steerdns_core::topology::cluster::{Cluster, ClusterId, IpFamily, Node, OverrideKind, WEIGHT_MAX};
 use steerdns_core::topology::geo::countries::subdivision_point;
@@ -21,7 +21,7 @@ use steerdns_core::topology::geo::countries::subdivision_point;
 const MAX_WEIGHT_SUGGESTIONS: usize = 20;
 
 /// Warns about settings in the compiled configuration `plan` that have no effect: steering policy rules that
-/// match no client, nodes that appear in no DNS answer, and services whose nodes are all forced down by
+/// match no client, node weights that are not followed, and services whose nodes are all forced down by
 /// configured overrides.
 pub(super) fn lint_ineffective_settings(
     plan: &Arc<Plan>,
@@ -29,7 +29,7 @@ pub(super) fn lint_ineffective_settings(
     diagnostics: &mut Vec<Diagnostic>,
 ) {
     warn_unmatched_rules(plan, spans, diagnostics);
-    warn_unused_nodes(plan, spans, diagnostics);
+    lint_node_weights(plan, spans, diagnostics);
     warn_services_forced_down(plan, spans, diagnostics);
 }
 
@@ -110,8 +110,8 @@ fn is_catch_all_rule(policy: &Policy, rule: u32) -> bool {
 }
 
 /// Warns about nodes that no override excludes but that appear in no answer, because their weight is too
-/// small to get any of the 64 equal shares into which clients are divided.
-fn warn_unused_nodes(plan: &Plan, spans: &DefinitionSpans, diagnostics: &mut Vec<Diagnostic>) {
+/// small to get a node slot, and notes weights that long answers override.
+fn lint_node_weights(plan: &Plan, spans: &DefinitionSpans, diagnostics: &mut Vec<Diagnostic>) {
     let mut kinds: BTreeMap<ClusterId, BTreeSet<u16>> = BTreeMap::new();
     for group in &plan.groups {
         group.candidates.iter().for_each(|id| _ = kinds.entry(*id).or_default().insert(group.kind));
@@ -119,10 +119,13 @@ fn warn_unused_nodes(plan: &Plan, spans: &DefinitionSpans, diagnostics: &mut Vec
     let mut reported = 0;
     for (id, kinds) in kinds {
         let cluster = plan.inventory.cluster(id);
-        let weights = || cluster.nodes.iter().map(|node| node.weight);
-        if cluster.nodes.len() <= usize::from(SLOTS) && weights().min() == weights().max() {
-            continue; // Each node has at least one slot.
+        if !cluster.has_unequal_weights() {
+            continue;
         }
+        let node_spans = spans.nodes.get(usize::from(id.0)).map_or(&[][..], Vec::as_slice);
+        diagnostics.extend(kinds.iter().find_map(|kind| {
+            note_diluted_weights(cluster, &plan.pool_kinds[usize::from(*kind)], node_spans)
+        }));
         let find_unused_nodes = |kind: &u16| {
             let sets = &plan.serve_all[usize::from(id.0)][usize::from(*kind)];
             let kind = &plan.pool_kinds[usize::from(*kind)];
@@ -142,11 +145,7 @@ fn warn_unused_nodes(plan: &Plan, spans: &DefinitionSpans, diagnostics: &mut Vec
             (!nodes.is_empty()).then_some((*kind, nodes))
         };
         let Some((kind, nodes)) = kinds.iter().find_map(find_unused_nodes) else { continue };
-        let Some(node_span) =
-            spans.nodes.get(usize::from(id.0)).and_then(|node_spans| node_spans.get(nodes[0]))
-        else {
-            continue;
-        };
+        let Some(node_span) = node_spans.get(nodes[0]) else { continue };
         let node = &cluster.nodes[nodes[0]];
         let others = match nodes.len() {
             1 => String::new(),
@@ -154,7 +153,7 @@ fn warn_unused_nodes(plan: &Plan, spans: &DefinitionSpans, diagnostics: &mut Vec
         };
         let message = format!(
             "node `{}`{others} is never returned to clients because its weight ({}) is too low to be assigned \
-             any of the cluster's {SLOTS} client slots",
+             any of the cluster's {NODE_SLOTS} node slots",
             node.key, node.weight
         );
         let min_weight = (reported < MAX_WEIGHT_SUGGESTIONS)
@@ -169,6 +168,39 @@ fn warn_unused_nodes(plan: &Plan, spans: &DefinitionSpans, diagnostics: &mut Vec
             }
         });
     }
+}
+
+/// Returns a note if answers are too long for a node to get the share of clients that its weight requests.
+/// Clients spread evenly over an answer, so each of its n addresses gets at most 1/n of them.
+fn note_diluted_weights(cluster: &Cluster, kind: &PoolKind, node_spans: &[SourceSpan]) -> Option<Diagnostic> {
+    let count_addresses = |node: &Node| {
+        node.addresses.iter().filter(|address| IpFamily::from_address(address.ip) == kind.family).count()
+    };
+    let nodes = || cluster.nodes.iter().filter(|node| count_addresses(node) > 0);
+    let weights = || nodes().map(|node| node.weight);
+    if kind.answers.follows_weights || weights().min() == weights().max() {
+        return None;
+    }
+    let answer_len = nodes().map(count_addresses).sum::<usize>().min(kind.answers.max_addresses.into());
+    let total_weight = f64::from(weights().sum::<u32>());
+    cluster.nodes.iter().zip(node_spans).find_map(|(node, span)| {
+        let wanted = f64::from(node.weight) / total_weight;
+        let possible = count_addresses(node) as f64 / answer_len as f64;
+        (possible > 0.0 && wanted > possible).then(|| {
+            let message = format!(
+                "the weight of node `{}` requests {:.0}% of the clients of cluster `{}`, but the node gets at \
+                 most {:.0}% because each answer has {answer_len} addresses",
+                node.key,
+                100.0 * wanted,
+                cluster.key,
+                100.0 * possible
+            );
+            Diagnostic::note(span.clone(), message).with_hint(
+                "set `answers = 1` on the services that use this cluster; clients then have no second \
+                 address to fall back to",
+            )
+        })
+    })
 }
 
 /// Returns the lowest load-balancing weight that the cluster's node at index `node` would need to appear in
@@ -212,7 +244,14 @@ fn warn_services_forced_down(plan: &Arc<Plan>, spans: &DefinitionSpans, diagnost
         let service = &plan.services[route.service.0 as usize];
         let lists = &plan.maps[usize::from(route.map)].policy_map.lists;
         let is_unanswerable = |(list, number): &(&RankedList, u32)| {
-            let placed = ClientMapping { list, list_index: *number, slot: 0, scope_len: 0, prefix_len: 0 };
+            let placed = ClientMapping {
+                list,
+                list_index: *number,
+                slot: 0,
+                node_slot: 0,
+                scope_len: 0,
+                prefix_len: 0,
+            };
             snapshot.choose_cluster(route, &placed).is_err()
         };
         let count_unanswerable = || lists.iter().zip(0..).filter(is_unanswerable).count();

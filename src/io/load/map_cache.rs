@@ -43,7 +43,7 @@ const DATABASES_FILE: &str = "databases.json";
 const MAP_EXTENSION: &str = "map";
 const LOCATIONS_EXTENSION: &str = "places";
 /// The first bytes of a map file. The last byte is the format version.
-const MAP_MAGIC: [u8; 8] = *b"steermp\x03";
+const MAP_MAGIC: [u8; 8] = *b"steermp\x04";
 /// The first bytes of a location table file. The last byte is the format version.
 const LOCATIONS_MAGIC: [u8; 8] = *b"steerpl\x01";
 /// How much of the end of a database is checked for changes. Its metadata, including the build time, is

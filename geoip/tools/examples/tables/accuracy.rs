@@ -7,7 +7,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::PathBuf;
 
 use anyhow::Context;
-use steerdns_core::steering::ranker::estimate_rtt_ms;
+use steerdns_core::steering::distance::DistanceModel::GreatCircle;
 use steerdns_core::topology::geo::cities;
 use steerdns_core::topology::geo::embedded::BuiltinTable;
 use steerdns_core::topology::geo::location::{GeoLocation, GeoPoint};
@@ -130,7 +130,7 @@ impl ClusterSet {
         let selected: Vec<GeoPoint> = found.iter().map(select).collect();
         weighted_means(pairs, |pair| {
             let km = truths[pair.truth].point?.distance_km(selected[pair.found]);
-            Some(estimate_rtt_ms(km) - estimate_rtt_ms(self.nearest_km[pair.truth]))
+            Some(GreatCircle.estimate_rtt_ms(km) - GreatCircle.estimate_rtt_ms(self.nearest_km[pair.truth]))
         })
     }
 }

@@ -23,6 +23,7 @@ use steerdns_config::tables::rtt_log::time::parse_utc_offset;
 use steerdns_config::tables::rtt_log::values::RttUnit;
 use steerdns_config::text::duration;
 use steerdns_config::text::wording::{format_count, format_list};
+use steerdns_core::steering::distance::DistanceModel;
 use steerdns_core::steering::learn::{LearnStats, LearnedRttTable, learn_rtt_table};
 use steerdns_core::steering::rules::RttRow;
 use steerdns_core::topology::cluster::Inventory;
@@ -157,7 +158,11 @@ impl LearnArgs {
         if self.recent.is_some() && samples.newest_timestamp().is_none() {
             summary += "`--recent` has no effect because no log line has a usable timestamp\n";
         }
-        let LearnedRttTable { rows, stats } = learn_rtt_table(samples, &locations, &inventory, ROWS_MAX);
+        // One table serves all policies, so it uses the better estimate if any policy does.
+        let uses_backbone = policies.iter().any(|policy| policy.distance == DistanceModel::Backbone);
+        let model = if uses_backbone { DistanceModel::Backbone } else { DistanceModel::GreatCircle };
+        let LearnedRttTable { rows, stats } =
+            learn_rtt_table(samples, &locations, &inventory, model, ROWS_MAX);
         summary += &format_learn_summary(&stats, &inventory);
         warnings.extend(warn_about_unmeasured_clusters(&rows, &inventory));
         summary.extend(warnings.iter().map(|warning| format!("warning: {warning}\n")));

@@ -54,13 +54,14 @@ pub(super) fn answer_service_cname(
     let choice = service.choose_cluster_in_pools(pools, &mapping).ok();
     let target = choice.and_then(|choice| match alias {
         Some(alias) => alias.cname_target(choice.cluster),
-        None => service.cname_target(pools, &choice, mapping.slot),
+        None => service.cname_target(pools, &choice, mapping.node_slot),
     });
     let Some((choice, target)) = choice.zip(target) else {
         return ResponseBody { scope_len: mapping.scope_len, zone: route.zone, ..all_down_response(query) };
     };
     let mut buffer = None;
-    let address_set = service.select_addresses(pools, &choice, (mapping.slot, client.source, 0), &mut buffer);
+    let address_set =
+        service.select_addresses(pools, &choice, (mapping.node_slot, client.source, 0), &mut buffer);
     let (ttl_secs, rdata) = (address_set.effective_ttl_secs(route.ttl_secs, now.instant), target.as_wire());
     let rr_header =
         RecordHeader { owner: cursor.owner, rtype: rtype::CNAME, ttl_secs, rdata_len: rdata.len() as u16 };

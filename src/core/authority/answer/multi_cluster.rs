@@ -43,7 +43,7 @@ pub(super) fn answer_multi_cluster(
         }
     };
     let (chosen, count) = snapshot.choose_spread_clusters(pools, route, &mapping, choice);
-    let client_key = (mapping.slot, client.source, rotation);
+    let client_key = (mapping.node_slot, client.source, rotation);
     let address_sets =
         || chosen[..count].iter().map(|choice| snapshot.addresses_in_pools(pools, route, choice, client_key));
     // RFC 2181 §5.2: all records of an RRset have the same TTL.

@@ -82,7 +82,7 @@ pub(super) fn answer_service_addresses(
     };
     let mut buffer = None;
     let address_set =
-        service.select_addresses(pools, &choice, (mapping.slot, client.source, rotation), &mut buffer);
+        service.select_addresses(pools, &choice, (mapping.node_slot, client.source, rotation), &mut buffer);
     let header = ResponseHeader::new(rcode::NOERROR).with_authoritative();
     let mut rr_header = RecordHeader {
         owner: cursor.owner,

@@ -47,6 +47,8 @@ pub(super) struct NodeRanker<'s> {
     pub(super) chosen: Option<ClusterChoice>,
     /// Whether the player is identified by a client subnet or by its own address.
     pub(super) address_source: AddressSource,
+    /// The player's node slot.
+    pub(super) node_slot: u16,
     /// The player's slot, and when it leaves a drained node.
     pub(super) schedule: SwitchSchedule,
     /// The time of the request.
@@ -105,7 +107,7 @@ impl NodeRanker<'_> {
 
     /// Ranks the nodes of a cluster for a video player (Content Steering), and returns the best with their
     /// own hostnames. `cluster_host` is the cluster's hostname, and `current_node` the node that the player
-    /// uses. Ties are ordered by the player's hash slot, which divides players among nodes by weight.
+    /// uses. Ties are ordered by the player's node slot, which divides players among nodes by weight.
     fn rank_nodes(
         &self,
         cluster: ClusterId,
@@ -122,8 +124,12 @@ impl NodeRanker<'_> {
         // A player that is still on a drained cluster must not fail over to its other nodes.
         let has_answer = chosen.is_some() || pool.pool.status == PoolStatus::Up || current_node.is_none();
         let choice = chosen.unwrap_or(ClusterChoice { cluster, reason: ChoiceReason::Next });
-        let answer =
-            self.snapshot.addresses_in_pools(self.pools, self.route, &choice, (slot, self.address_source, 0));
+        let answer = self.snapshot.addresses_in_pools(
+            self.pools,
+            self.route,
+            &choice,
+            (self.node_slot, self.address_source, 0),
+        );
         let member_nodes = self.member_nodes(cluster);
         let rate_member = |member: &u8| {
             let (node, address) =
@@ -141,7 +147,7 @@ impl NodeRanker<'_> {
             (preference, node)
         };
         let mut members: Vec<_> =
-            assignment.node_assignment.member_order(slot).iter().map(rate_member).collect();
+            assignment.node_assignment.member_order(self.node_slot).iter().map(rate_member).collect();
         // The sort is stable.
         members.sort_by_key(|(preference, _)| *preference);
         let mut nodes: Vec<(NodePreference, (Pathway, Name))> = Vec::new();

@@ -88,10 +88,11 @@ fn steered_rdatas(service: ServiceView<'_>, rtype: u16) -> Result<Vec<Box<[u8]>>
     let mapping = snapshot.plan.map_client(route, &client);
     let (pools, mut buffer) = (snapshot.pools_for_client(route, &mapping), None);
     let choice = service.choose_cluster_in_pools(pools, &mapping)?;
-    if let Some(target) = service.cname_target(pools, &choice, mapping.slot) {
+    if let Some(target) = service.cname_target(pools, &choice, mapping.node_slot) {
         return Ok(vec![target.as_wire().into()]);
     }
-    let addresses = service.select_addresses(pools, &choice, (mapping.slot, client.source, 0), &mut buffer);
+    let addresses =
+        service.select_addresses(pools, &choice, (mapping.node_slot, client.source, 0), &mut buffer);
     Ok(addresses.as_bytes().chunks_exact(if rtype == rtype::AAAA { 16 } else { 4 }).map(Box::from).collect())
 }
 

@@ -7,7 +7,6 @@ use crate::authority::plan::{ClientMapping, ServiceRoute};
 use crate::authority::snapshot::Snapshot;
 use crate::authority::snapshot::view::ServiceView;
 use crate::steering::choose::{ChoiceReason, ClusterChoice, NoClusterReason};
-use crate::steering::client::AddressSource;
 use crate::steering::client_classes::RankedList;
 use crate::steering::slots::SLOTS;
 use crate::topology::cluster::{Cluster, ClusterId};
@@ -68,7 +67,8 @@ pub(super) fn assign_slot(
     (list, list_index): (&RankedList, u32),
     slot: u8,
 ) -> (ClientAssignment, Option<ClusterChoice>) {
-    let placement = ClientMapping { list, list_index, slot, scope_len: 0, prefix_len: 0 };
+    let placement =
+        ClientMapping { list, list_index, slot, node_slot: slot.into(), scope_len: 0, prefix_len: 0 };
     let choice = service.choose_cluster(&placement);
     let assignment = match choice {
         Err(NoClusterReason::FamilyDown) => ClientAssignment::OtherFamily,
@@ -198,27 +198,23 @@ impl RouteAssignments {
         total
     }
 
-    /// Calls `visit` for each hash slot (one of 64 equal shares of the clients) in which `cluster` has
-    /// clients. Passes the slot, the addresses in its DNS answer as concatenated bytes, and its share of all
-    /// clients. `has_clients` says whether IPv4 and IPv6 have known clients; a family without any is ignored.
+    /// Calls `visit` for each distinct DNS answer of `cluster`, with its addresses as concatenated bytes and
+    /// its share of all clients. `has_clients` says whether IPv4 and IPv6 have known clients; a family without any is ignored.
     pub(super) fn for_each_answer(
         &self,
         snapshot: &Snapshot,
         route: &ServiceRoute,
         cluster: ClusterId,
         has_clients: [bool; 2],
-        mut visit: impl FnMut(u8, &[u8], f64),
+        mut visit: impl FnMut(&[u8], f64),
     ) {
         let Some((choice, slots)) = &self.clusters[usize::from(cluster.0)] else { return };
         // Without ECS, the addresses rotate with each answer, so all slots count equally.
         let rotates = !route.ecs && !route.sticky;
         let even_share = self.cluster_share(cluster).combined_share(has_clients) / f64::from(SLOTS);
-        for (slot, share) in (0..SLOTS).zip(slots) {
-            let share = if rotates { even_share } else { share.combined_share(has_clients) };
-            if share > 0.0 {
-                let source = AddressSource::Subnet { scope_offset: 0, min_scope_len: 0 };
-                visit(slot, snapshot.addresses_for_slot(route, choice, slot, source, 0).as_bytes(), share);
-            }
+        let shares = slots.map(|share| if rotates { even_share } else { share.combined_share(has_clients) });
+        for (addresses, share) in snapshot.address_sets(route, choice).iter_shares(shares) {
+            visit(addresses, share);
         }
     }
 }
@@ -235,7 +231,7 @@ pub(super) fn compute_node_shares(
 ) -> Vec<f64> {
     let cluster = snapshot.plan.inventory.cluster(id);
     let mut nodes = vec![0.0; cluster.nodes.len()];
-    assignments.for_each_answer(snapshot, route, id, has_clients, |_, bytes, share| {
+    assignments.for_each_answer(snapshot, route, id, has_clients, |bytes, share| {
         let address_len = if route.family == crate::topology::cluster::IpFamily::V4 { 4 } else { 16 };
         let count = bytes.len() / address_len;
         for address in bytes.chunks_exact(address_len) {

@@ -553,7 +553,7 @@ impl<'s> ImpactBaseline<'s> {
         });
         let moves = flows.into_iter().map(|flow| {
             let breakdown = breakdown(flow.share, query_share(flow.share, flow.from));
-            flow.into_move(plan, breakdown, policy.rtt_rows.is_empty())
+            flow.into_move(plan, breakdown, policy)
         });
         let moves = moves.collect();
         let key = |id: ClusterId| plan.inventory.cluster(id).key.to_string();
@@ -643,7 +643,7 @@ impl<'s> ImpactBaseline<'s> {
             group.route,
             id,
             group.weights.has_clients,
-            |_, bytes, share| {
+            |bytes, share| {
                 total += share;
                 let is_removed =
                     |address| removed.chunks_exact(address_len).any(|removed| removed == address);

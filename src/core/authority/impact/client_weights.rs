@@ -5,7 +5,9 @@ use crate::steering::address_weights::{
 };
 use crate::steering::compile::PolicyMap;
 use crate::steering::shares::bucket_fraction;
-use crate::steering::slots::{RESOLVER_PREFIX_LEN_V4, RESOLVER_PREFIX_LEN_V6, SLOTS, slot_v4, slot_v6};
+use crate::steering::slots::{
+    RESOLVER_PREFIX_LEN_V4, RESOLVER_PREFIX_LEN_V6, SLOTS, node_slot_v4, node_slot_v6, slot_of,
+};
 use crate::topology::cluster::IpFamily;
 use crate::topology::geo::location_table::LocationTable;
 
@@ -145,8 +147,8 @@ fn distribute_over_slots(
     loop {
         let end = last_key_in_prefix(start, prefix_len).min(last);
         let slot = match family {
-            IpFamily::V4 => slot_v4((start >> 32) as u32, prefix_len),
-            IpFamily::V6 => slot_v6(start, prefix_len),
+            IpFamily::V4 => slot_of(node_slot_v4((start >> 32) as u32, prefix_len)),
+            IpFamily::V6 => slot_of(node_slot_v6(start, prefix_len)),
         };
         *slots[usize::from(slot)].family_mut(family) += count_clients(family, start, end) * fraction;
         if end == last {
@@ -247,7 +249,7 @@ mod tests {
         );
         let mut slots = [0.0; SLOTS as usize];
         for second in [0, 1] {
-            slots[usize::from(slot_v4(40 << 24 | second << 16, 16))] += 0.5;
+            slots[usize::from(slot_of(node_slot_v4(40 << 24 | second << 16, 16)))] += 0.5;
         }
         for (share, slot) in weights.lists[1].iter().zip(slots) {
             assert!((share.v4 - slot).abs() < 1e-9);

@@ -306,7 +306,8 @@ impl<'s> ListClients<'s> {
         (list, list_index): (&'s RankedList, u32),
         clusters: &'s [ClusterNodeFlags],
     ) -> ListClients<'s> {
-        let placement = ClientMapping { list, list_index, slot: 0, scope_len: 0, prefix_len: 0 };
+        let placement =
+            ClientMapping { list, list_index, slot: 0, node_slot: 0, scope_len: 0, prefix_len: 0 };
         ListClients {
             service,
             pools: service.snapshot.pools_for_client(service.route, &placement),
@@ -358,7 +359,7 @@ impl<'s> ListClients<'s> {
         let index = usize::from(id.0);
         let down = self.pools[index].pools[usize::from(route.kind)].down & self.service.member_mask(id);
         let choice = ClusterChoice { cluster: id, reason: ChoiceReason::ServeAll };
-        let client = (slot, AddressSource::Subnet { scope_offset: 0, min_scope_len: 0 }, 0);
+        let client = (slot.into(), AddressSource::Subnet { scope_offset: 0, min_scope_len: 0 }, 0);
         let mut buffer = None;
         let answer = self.service.select_addresses(self.pools, &choice, client, &mut buffer);
         // A CNAME has no addresses, and may lead to any of the nodes.

@@ -5,8 +5,7 @@ use super::client_weights::ClientShare;
 use super::report::{FailoverMove, ShareBreakdown, WeightedPercentiles};
 use crate::authority::plan::Plan;
 use crate::steering::client_classes::RankedList;
-use crate::steering::ranker::estimate_rtt_ms;
-use crate::topology::cluster::ClusterId;
+use crate::steering::rules::Policy;
 
 /// Clients that have the same old and new assignment.
 pub(super) struct ClientFlow {
@@ -36,14 +35,9 @@ impl ClientFlow {
     }
 
     /// Converts this total of the clients that a simulated failure moves from one cluster to another into a
-    /// report entry. `share` is their fraction of all clients. If `is_estimated`, latencies are derived from
-    /// distance, and the entry also reports the added km.
-    pub(super) fn into_move(
-        mut self,
-        plan: &Plan,
-        share: ShareBreakdown,
-        is_estimated: bool,
-    ) -> FailoverMove {
+    /// report entry. `share` is their fraction of all clients. If `policy` has no measured RTTs, the entry also
+    /// reports the added km.
+    pub(super) fn into_move(mut self, plan: &Plan, share: ShareBreakdown, policy: &Policy) -> FailoverMove {
         let key = |assignment: ClientAssignment| {
             assignment.cluster().map(|id| plan.inventory.cluster(id).key.to_string())
         };
@@ -59,21 +53,16 @@ impl ClientFlow {
             },
             part: share,
             added_km: added_ms
-                .filter(|_| is_estimated)
-                .map(|ms| ms.map_values(|ms| ms / estimate_rtt_ms(1.0))),
+                .filter(|_| policy.rtt_rows.is_empty())
+                .map(|ms| ms.map_values(|ms| ms / policy.distance.estimate_rtt_ms(1.0))),
             added_ms,
         }
     }
 }
 
 /// Returns the latency in ms that clients add by moving from cluster `from` to `to`, according to their
-/// preference `list`. Returns `None` if the list has no costs, or unless both are healthy clusters in it.
+/// preference `list`. Returns `None` unless both are healthy clusters with a known RTT.
 pub(super) fn added_cost_ms(list: &RankedList, from: ClientAssignment, to: ClientAssignment) -> Option<f64> {
     let (ClientAssignment::Healthy(from), ClientAssignment::Healthy(to)) = (from, to) else { return None };
-    let has_costs = list.costs_ms.iter().any(|cost| *cost > 0.0);
-    let cost = |id: ClusterId| {
-        let rank = list.clusters.iter().position(|other| *other == id)?;
-        Some(f64::from(list.costs_ms[rank]))
-    };
-    has_costs.then(|| Some(cost(to)? - cost(from)?))?
+    Some(list.rtt_ms(to)? - list.rtt_ms(from)?)
 }

@@ -107,7 +107,7 @@ pub struct FailoverMove {
     pub part: ShareBreakdown,
     /// The added cost under the policy, in ms. `null` if no costs are known.
     pub added_ms: Option<WeightedPercentiles>,
-    /// The added great-circle distance in km, if costs are estimated from distance.
+    /// The added distance in km, if costs are estimated from distance.
     pub added_km: Option<WeightedPercentiles>,
 }
 

@@ -20,6 +20,8 @@ pub struct ClientMapping<'p> {
     pub list_index: u32,
     /// The client's slot, 0..64.
     pub slot: u8,
+    /// The client's part of `slot`, which selects the nodes; 0..4096.
+    pub node_slot: u16,
     /// The ECS SCOPE PREFIX-LENGTH of the response.
     pub scope_len: u8,
     /// The length of the map prefix that contains the client; 0 if the resolver's address decides.
@@ -79,19 +81,23 @@ impl Plan {
                 let list_index = policy_map.list_for_resolver(client.address);
                 let list_index = policy_map
                     .list_for_bucket(list_index, || slots::share_bucket_for_resolver(client.address));
+                let node_slot = slots::node_slot_for_resolver(client.address);
                 ClientMapping {
                     list: &policy_map.lists[list_index as usize],
                     list_index,
-                    slot: slots::slot_for_resolver(client.address),
+                    slot: slots::slot_of(node_slot),
+                    node_slot,
                     scope_len: if let AddressSource::Unroutable(bits) = client.source { bits } else { 0 },
                     prefix_len: 0,
                 }
             }
             AddressSource::Subnet { scope_offset, min_scope_len } => {
                 let scope_entry = policy_map.lookup(client.address);
-                let slot = match client.address {
-                    IpAddr::V4(v4) => slots::slot_v4(v4.into(), scope_entry.scope_len),
-                    IpAddr::V6(v6) => slots::slot_v6((u128::from(v6) >> 64) as u64, scope_entry.scope_len),
+                let node_slot = match client.address {
+                    IpAddr::V4(v4) => slots::node_slot_v4(v4.into(), scope_entry.scope_len),
+                    IpAddr::V6(v6) => {
+                        slots::node_slot_v6((u128::from(v6) >> 64) as u64, scope_entry.scope_len)
+                    }
                 };
                 let bucket = || slots::share_bucket(client.address, scope_entry.scope_len);
                 let mut list_index = policy_map.list_for_bucket(scope_entry.list, bucket);
@@ -104,7 +110,8 @@ impl Plan {
                 ClientMapping {
                     list,
                     list_index,
-                    slot,
+                    slot: slots::slot_of(node_slot),
+                    node_slot,
                     scope_len: scope_offset + scope_entry.scope_len.max(min_scope_len),
                     prefix_len: scope_entry.prefix_len,
                 }

@@ -9,6 +9,7 @@ use super::input::GitCommit;
 use super::zones::ServedZone;
 use super::{Plan, RoutingMap};
 use crate::health::check::{CheckKind, HealthCheck};
+use crate::steering::distance::DistanceModel;
 use crate::steering::rules::{ClientMatch, Policy, PolicyRule, RuleOrder};
 use crate::steering::service::{AllDownAction, Ipv6Mode, Service};
 use crate::topology::cluster::{CheckId, Cluster, ClusterId, Node, StaticOverride};
@@ -44,12 +45,12 @@ impl Plan {
 
     /// Describes a service's settings, with its policy, check and fallback cluster given by name.
     fn service_to_json(&self, service: &Service) -> Value {
-        json!({
+        let mut json = json!({
             "service": service.owner.to_string(),
             "policy": &*self.policies[usize::from(service.policy.0)].key,
             "check": self.check_name(service.check),
             "ttl_s": service.ttl_secs,
-            "answers": service.max_addresses,
+            "answers": service.answers.max_addresses,
             "all_down": match service.all_down {
                 AllDownAction::ServeAll => json!("serve-all"),
                 AllDownAction::ServFail => json!("servfail"),
@@ -61,13 +62,17 @@ impl Plan {
             "demand": service.demand,
             "detect_within_s": service.detect_within.map(|within| within.as_secs_f64()),
             "exposed": service.is_exposed,
-        })
+        });
+        if service.answers.follows_weights {
+            json["answers_follow_weights"] = true.into();
+        }
+        json
     }
 
     /// Serializes a steering policy (the rules that map clients to clusters) as JSON. Its table of measured
     /// RTTs appears only as a row count.
     fn policy_to_json(&self, policy: &Policy) -> Value {
-        json!({
+        let mut json = json!({
             "policy": &*policy.key,
             "clusters": self.cluster_keys(&policy.clusters),
             "rules": policy.rules.iter().map(|rule| self.rule_to_json(rule)).collect::<Vec<_>>(),
@@ -76,7 +81,12 @@ impl Plan {
             "measured": policy.rtt_rows.len(),
             "rtt_margin_s": policy.rtt_margin.as_secs_f64(),
             "quality": policy.quality,
-        })
+        });
+        // Fleet members hash this JSON, so settings that earlier releases lack appear only if they are used.
+        if policy.distance != DistanceModel::GreatCircle {
+            json["distance"] = policy.distance.keyword().into();
+        }
+        json
     }
 
     /// Serializes a steering policy rule: which clients it matches, and their clusters in order of

@@ -42,7 +42,7 @@ use crate::steering::address_sets::SlotAddressSets;
 use crate::steering::balance::settings as balance;
 use crate::steering::client::LocatedNetworks;
 use crate::steering::compile::PolicyMap;
-use crate::steering::node_assignment::{AssignmentCache, NodeAssignment};
+use crate::steering::node_assignment::{AnswerSize, AssignmentCache, NodeAssignment};
 use crate::steering::rules::Policy;
 use crate::steering::service::{AllDownAction, Service, ServiceId};
 use crate::topology::cluster::{
@@ -224,8 +224,8 @@ impl ServiceRoute {
 pub struct PoolKind {
     /// The check that decides which nodes are up; `None` means the cluster's own.
     pub check: Option<CheckId>,
-    /// The maximum number of addresses in an answer.
-    pub answers: u8,
+    /// The number of addresses in an answer.
+    pub answers: AnswerSize,
     /// The address family.
     pub family: IpFamily,
     /// How clients return to a pool that failed. It is `Manual` if either this or the cluster's own setting
@@ -269,7 +269,7 @@ pub struct AddressAssignment {
 }
 
 impl AddressAssignment {
-    /// Computes which of a cluster's addresses in `family` each slot (one of 64 equal shares of the clients)
+    /// Computes which of a cluster's addresses in `family` each node slot
     /// prefers. Reuses the order from `previous_orders` if it has one.
     pub(crate) fn new(
         cluster: &Cluster,
@@ -595,8 +595,8 @@ fn build_service_groups(
     groups.into_values().collect()
 }
 
-/// Precomputes the answers that are served when all nodes are down (fail open): the addresses for each of the
-/// 64 hash slots that clients are divided into. The result is indexed by cluster and then by entry of
+/// Precomputes the answers that are served when all nodes are down (fail open): the addresses for each
+/// node slot. The result is indexed by cluster and then by entry of
 /// `kinds`, the node selection settings (such as address family and addresses per answer) in use.
 fn build_serve_all_sets(
     assignments: &[[AddressAssignment; 2]],

@@ -9,6 +9,7 @@ use super::{PoolKind, RouteRole, RoutingMap, ServiceRoute};
 use crate::steering::client::{LocatedNetworks, overlaps_unroutable};
 use crate::steering::compile::PolicyMap;
 use crate::steering::map_sharing::PolicyMapInput;
+use crate::steering::node_assignment::AnswerSize;
 use crate::steering::rules::{Policy, PolicyId, RttSource};
 use crate::steering::service::{Ipv6Mode, Service, ServiceId, has_external_target};
 use crate::topology::cluster::{ClusterId, Inventory, IpFamily};
@@ -130,9 +131,9 @@ impl RouteBuilder<'_> {
         family: IpFamily,
     ) -> Option<ServiceRoute> {
         let spec = map_spec_for_service(service, family, self.policies, self.inventory)?;
-        let Service { check, max_addresses: answers, spread_answers, failback, .. } = *service;
+        let Service { check, answers, spread_answers, failback, .. } = *service;
         // A response with several clusters has the best node of each.
-        let answers = if spread_answers > 1 { 1 } else { answers };
+        let answers = if spread_answers > 1 { AnswerSize::fixed(1) } else { answers };
         let kind = PoolKind { check, answers, family, failback };
         let clusters = &self.policies[usize::from(service.policy.0)].clusters;
         let role = match (has_external_target(clusters, service.all_down, self.inventory), family) {

@@ -8,6 +8,7 @@ use super::{group_lists, group_policy};
 use crate::authority::plan::{Plan, ServiceGroup};
 use crate::steering::balance::output::{BalanceRole, ClusterBalance, StartRanks, share_if_modified};
 use crate::steering::client_classes::RankedList;
+use crate::steering::node_assignment::AnswerSize;
 use crate::steering::rerank::{RankAdjustments, RerankedGroup, RerankedList, rerank};
 use crate::steering::slots::SLOTS;
 use crate::topology::cluster::{ClusterId, IpFamily};
@@ -90,7 +91,7 @@ impl PlanRemap {
 struct ServiceGroupKey<'p> {
     policy: &'p str,
     check: Option<&'p str>,
-    answers: u8,
+    answers: AnswerSize,
     family: IpFamily,
 }
 

@@ -473,11 +473,11 @@ impl Snapshot {
             self.pools_for_client(route, mapping),
             route,
             choice,
-            (mapping.slot, address_source, rotation),
+            (mapping.node_slot, address_source, rotation),
         )
     }
 
-    /// Returns the addresses that clients in the hash `slot` (one of 64 equal groups of clients) get from the
+    /// Returns the addresses that clients in `node_slot` get from the
     /// chosen cluster, using the fleet-wide view of health instead of a region's. They change with the
     /// round-robin counter `rotation`, unless `address_source` says that the client is identified by its ECS
     /// subnet or the service is configured as sticky.
@@ -485,14 +485,26 @@ impl Snapshot {
         &self,
         route: &ServiceRoute,
         choice: &ClusterChoice,
-        slot: u8,
+        node_slot: u16,
         address_source: AddressSource,
         rotation: u32,
     ) -> AddressSet<'_> {
-        self.addresses_in_pools(&self.pools, route, choice, (slot, address_source, rotation))
+        self.addresses_in_pools(&self.pools, route, choice, (node_slot, address_source, rotation))
     }
 
-    /// Returns the addresses that a client in the hash `slot` (one of 64 equal groups of clients) gets from
+    /// Returns the answers of the chosen cluster for all node slots, using the fleet-wide view of health.
+    pub(crate) fn address_sets(&self, route: &ServiceRoute, choice: &ClusterChoice) -> &SlotAddressSets {
+        let pool = self.pool(choice.cluster, route);
+        match (choice.reason, &pool.fail_open_sets) {
+            (ChoiceReason::ServeAll, Some(fail_open_sets)) => fail_open_sets,
+            (ChoiceReason::ServeAll, None) => {
+                &self.plan.serve_all[usize::from(choice.cluster.0)][usize::from(route.kind)]
+            }
+            _ => &pool.sets,
+        }
+    }
+
+    /// Returns the addresses that a client in `node_slot` gets from
     /// the chosen cluster, given the cluster health `pools` from [`Snapshot::pools_for_client`]. They change
     /// with the round-robin counter `rotation`, unless `address_source` says that the client is identified by
     /// its ECS subnet or the service is configured as sticky.
@@ -502,9 +514,9 @@ impl Snapshot {
         pools: &'s [Arc<ClusterPools>],
         route: &ServiceRoute,
         choice: &ClusterChoice,
-        (slot, address_source, rotation): (u8, AddressSource, u32),
+        (node_slot, address_source, rotation): (u16, AddressSource, u32),
     ) -> AddressSet<'s> {
-        let slot = rotate_slot(route, slot, address_source, rotation);
+        let slot = rotate_slot(route, node_slot, address_source, rotation);
         let pool = &pools[usize::from(choice.cluster.0)].pools[usize::from(route.kind)];
         match choice.reason {
             ChoiceReason::ServeAll => match &pool.fail_open_sets {
@@ -560,13 +572,13 @@ impl Snapshot {
     }
 }
 
-/// Returns which of a cluster's 64 precomputed address sets a client gets. This is the client's hash `slot`,
+/// Returns which of a cluster's precomputed address sets a client gets. This is the client's `node_slot`,
 /// advanced by the round-robin counter `rotation` unless the query has an ECS subnet or the service (`route`)
 /// is configured as sticky.
 #[inline(always)]
-fn rotate_slot(route: &ServiceRoute, slot: u8, address_source: AddressSource, rotation: u32) -> u8 {
+fn rotate_slot(route: &ServiceRoute, node_slot: u16, address_source: AddressSource, rotation: u32) -> u16 {
     let rotates = !route.sticky && !matches!(address_source, AddressSource::Subnet { .. });
-    if rotates { slot.wrapping_add(rotation as u8) } else { slot }
+    if rotates { node_slot.wrapping_add(rotation as u16) } else { node_slot }
 }
 
 /// Returns a cluster's health status for `route` (a service in one address family), and which of the 64 hash

@@ -50,7 +50,7 @@ impl Snapshot {
         route: &ServiceRoute,
         (list, list_index): (&RankedList, u32),
     ) -> Vec<ClusterId> {
-        let mapping = ClientMapping { list, list_index, slot: 0, scope_len: 0, prefix_len: 0 };
+        let mapping = ClientMapping { list, list_index, slot: 0, node_slot: 0, scope_len: 0, prefix_len: 0 };
         let pools = self.pools_for_client(route, &mapping);
         let Ok(choice) = self.choose_cluster_in_pools(pools, route, &mapping) else {
             return Vec::new();

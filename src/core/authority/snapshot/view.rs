@@ -18,6 +18,7 @@ use crate::steering::choose::{ChoiceReason, ClusterChoice, NoClusterReason, Pool
 use crate::steering::client::AddressSource;
 use crate::steering::node_assignment::member_indices;
 use crate::steering::pool::PoolHealth;
+use crate::steering::slots::slot_of;
 use crate::steering::ttl_cap::TtlCap;
 use crate::topology::cluster::{ClusterId, IpFamily};
 
@@ -200,7 +201,7 @@ impl<'s> ServiceView<'s> {
     }
 
     /// Returns the addresses that a client gets from the chosen cluster, given the node health in `pools`,
-    /// like [`Snapshot::addresses_in_pools`]. `client` holds the client's hash slot (0 to 63), whether it is
+    /// like [`Snapshot::addresses_in_pools`]. `client` holds the client's node slot, whether it is
     /// identified by its ECS subnet or its resolver, and the round-robin counter. For a name in a dynamic
     /// zone, the addresses are written to `buffer`.
     #[inline(always)]
@@ -208,7 +209,7 @@ impl<'s> ServiceView<'s> {
         self,
         pools: &'b [Arc<ClusterPools>],
         choice: &ClusterChoice,
-        client: (u8, AddressSource, u32),
+        client: (u16, AddressSource, u32),
         buffer: &'b mut AddressBuffer,
     ) -> AddressSet<'b>
     where
@@ -221,36 +222,36 @@ impl<'s> ServiceView<'s> {
     }
 
     /// Returns the CNAME target in the chosen cluster, or `None` if the service answers with addresses. For a
-    /// name in a dynamic zone, the target depends on the node health in `pools` and on the client's hash
-    /// `slot` (one of the 64 groups into which clients are hashed).
+    /// name in a dynamic zone, the target depends on the node health in `pools` and on the client's
+    /// `node_slot`.
     pub(crate) fn cname_target(
         &self,
         pools: &[Arc<ClusterPools>],
         choice: &ClusterChoice,
-        slot: u8,
+        node_slot: u16,
     ) -> Option<&'s Name> {
         let plan = &*self.snapshot.plan;
         if self.nodes.is_none() {
             return plan.find_service_alias(self.route.service)?.cname_target(choice.cluster);
         }
-        let member = member_indices(self.serving_members(pools, choice, slot)?.0).next()?;
+        let member = member_indices(self.serving_members(pools, choice, node_slot)?.0).next()?;
         let mut cluster_members = plan.inventory.cluster(choice.cluster).members(self.route.family);
         cluster_members.nth(member.into())?.1.target.as_ref()
     }
 
     /// Selects the addresses that a client gets from the chosen cluster for a name in a dynamic zone, given
     /// the node health in `pools`. Writes them into `bytes` and the limits on their TTL into `ttl_cap`, and
-    /// returns both. The first tuple holds the client's hash slot (0 to 63), whether it is identified by its
+    /// returns both. The first tuple holds the client's node slot, whether it is identified by its
     /// ECS subnet or its resolver, and the round-robin counter.
     fn write_addresses<'b>(
         &self,
         pools: &[Arc<ClusterPools>],
         choice: &ClusterChoice,
-        (slot, address_source, rotation): (u8, AddressSource, u32),
+        (node_slot, address_source, rotation): (u16, AddressSource, u32),
         (bytes, ttl_cap): &'b mut ([u8; 16 * ANSWERS_MAX], Option<TtlCap>),
     ) -> AddressSet<'b> {
-        let slot = super::rotate_slot(self.route, slot, address_source, rotation);
-        let Some((member_mask, selected, health)) = self.serving_members(pools, choice, slot) else {
+        let node_slot = super::rotate_slot(self.route, node_slot, address_source, rotation);
+        let Some((member_mask, selected, health)) = self.serving_members(pools, choice, node_slot) else {
             return AddressSet::new(&[], None);
         };
         let assignment =
@@ -279,7 +280,7 @@ impl<'s> ServiceView<'s> {
     }
 
     /// Selects the addresses of the chosen cluster with which a name in a dynamic zone answers the clients in
-    /// the hash `slot` (0 to 63).
+    /// `node_slot`.
     ///
     /// Returns the selected addresses, all addresses that the name has in the cluster, and the health of the
     /// cluster's addresses. The first two are masks in which bit n is the cluster's nth address. Returns
@@ -288,17 +289,17 @@ impl<'s> ServiceView<'s> {
         &self,
         pools: &'p [Arc<ClusterPools>],
         choice: &ClusterChoice,
-        slot: u8,
+        node_slot: u16,
     ) -> Option<(u128, u128, &'p PoolHealth)> {
         let (plan, cluster_index) = (&self.snapshot.plan, usize::from(choice.cluster.0));
         let health = pools[cluster_index].pools[usize::from(self.route.kind)].health.as_deref()?;
         let selected = self.member_mask(choice.cluster);
         let usable = match choice.reason {
             ChoiceReason::ServeAll => health.overrides.eligible_members() & selected,
-            _ => health.eligible_members(&health.state_for_members(selected), slot & 63),
+            _ => health.eligible_members(&health.state_for_members(selected), slot_of(node_slot)),
         };
         let node_assignment = &plan.assignments[cluster_index][self.route.family as usize].node_assignment;
-        let answer = node_assignment.select_members(slot, plan.pool_kind(self.route).answers, usable);
+        let answer = node_assignment.select_members(node_slot, plan.pool_kind(self.route).answers, usable);
         Some((answer, selected, health))
     }
 }

@@ -195,7 +195,7 @@ fn clusters_returned_together(
     let plan = &*snapshot.plan;
     let map = &plan.maps[usize::from(route.map)];
     let mut together: BTreeMap<ClusterId, BTreeSet<ClusterId>> = BTreeMap::new();
-    if !route.sticky || plan.pool_kinds[usize::from(route.kind)].answers > 1 {
+    if !route.sticky || plan.pool_kinds[usize::from(route.kind)].answers.max_addresses > 1 {
         together.extend(map.candidates.iter().map(|id| (*id, BTreeSet::from([*id]))));
     }
     if plan.services[route.service.0 as usize].spread_answers > 1 {

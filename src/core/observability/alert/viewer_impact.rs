@@ -433,7 +433,14 @@ fn outage_impact(services: &[ServiceView<'_>]) -> Option<ViewerImpact> {
     let pool = |id: ClusterId| first.cluster_state(&snapshot.pools, id).pool;
     let lists = &snapshot.plan.maps[usize::from(first.route.map)].policy_map.lists;
     let list_impact = |(list, group_index): (&RankedList, u32)| {
-        let placement = ClientMapping { list, list_index: group_index, slot: 0, scope_len: 0, prefix_len: 0 };
+        let placement = ClientMapping {
+            list,
+            list_index: group_index,
+            slot: 0,
+            node_slot: 0,
+            scope_len: 0,
+            prefix_len: 0,
+        };
         let impacts = services.iter().filter_map(|service| {
             Some(match service.choose_cluster_in_pools(&snapshot.pools, &placement) {
                 // These viewers never had this family.

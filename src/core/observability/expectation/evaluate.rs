@@ -21,7 +21,6 @@ use crate::observability::explain::{
 use crate::steering::choose::{ChoiceReason, ClusterChoice, NoClusterReason};
 use crate::steering::client::AddressSource;
 use crate::steering::rules::ClientMatch;
-use crate::steering::slots::SLOTS;
 use crate::topology::cluster::IpFamily;
 use crate::topology::geo::location::Prefix;
 use crate::topology::geo::location_table::LocationTable;
@@ -98,8 +97,8 @@ struct ClientOutcome {
     /// The address of one of these clients.
     example: IpAddr,
     choice: Result<ClusterChoice, NoClusterReason>,
-    /// The slots of these clients.
-    slots: std::ops::Range<u8>,
+    /// The node slot of these clients; `None` if they use all.
+    node_slot: Option<u16>,
 }
 
 impl ExpectationEvaluator<'_> {
@@ -170,12 +169,11 @@ impl ExpectationEvaluator<'_> {
         let client = self.plan.identify_client(route, subnet.as_ref(), resolver);
         let placement = self.plan.map_client(route, &client);
         let has_fixed_slot = route.sticky || matches!(client.source, AddressSource::Subnet { .. });
-        let slots = if has_fixed_slot { placement.slot..placement.slot + 1 } else { 0..SLOTS };
         ClientOutcome {
             share: 1.0,
             example: resolver,
             choice: snapshot.choose_cluster(route, &placement),
-            slots,
+            node_slot: has_fixed_slot.then_some(placement.node_slot),
         }
     }
 
@@ -190,12 +188,19 @@ impl ExpectationEvaluator<'_> {
         let map = &self.plan.maps[usize::from(route.map)].policy_map;
         let to_outcome = |ClientPartition { list: number, share, example }| {
             let list = &map.lists[number as usize];
-            let placement = ClientMapping { list, list_index: number, slot: 0, scope_len: 0, prefix_len: 0 };
+            let placement = ClientMapping {
+                list,
+                list_index: number,
+                slot: 0,
+                node_slot: 0,
+                scope_len: 0,
+                prefix_len: 0,
+            };
             ClientOutcome {
                 share,
                 example,
                 choice: snapshot.choose_cluster(route, &placement),
-                slots: 0..SLOTS,
+                node_slot: None,
             }
         };
         client_set.partition_by_list(map).into_iter().map(to_outcome).collect()
@@ -286,12 +291,13 @@ fn find_address_mismatch(
     let (mut actual, mut unexpected_example) = (BTreeSet::new(), None);
     for outcome in outcomes {
         let Ok(choice) = outcome.choice else { continue };
-        for slot in outcome.slots.clone() {
-            let origin = AddressSource::Subnet { scope_offset: 0, min_scope_len: 0 };
-            let set = parse_packed_addresses(
-                snapshot.addresses_for_slot(route, &choice, slot, origin, 0).as_bytes(),
-                route.family,
-            );
+        let sets = snapshot.address_sets(route, &choice);
+        let answers: Vec<&[u8]> = match outcome.node_slot {
+            Some(node_slot) => vec![sets.get(node_slot).as_bytes()],
+            None => sets.iter_sets().collect(),
+        };
+        for answer in answers {
+            let set = parse_packed_addresses(answer, route.family);
             if set.iter().any(|address| !expected.contains(address)) {
                 unexpected_example.get_or_insert(outcome.example);
             }

@@ -137,7 +137,7 @@ pub fn explain_name(
     let choice = result.ok();
     let (pools, buffer) = (snapshot.pools_for_client(route, &placement), &mut None);
     let set = choice
-        .map(|choice| view.select_addresses(pools, &choice, (placement.slot, client.source, 0), buffer));
+        .map(|choice| view.select_addresses(pools, &choice, (placement.node_slot, client.source, 0), buffer));
     let dominant = context.vicinity.map(|vicinity| {
         let has_family = |id: &ClusterId| plan.inventory.cluster(*id).may_have_family(route.family);
         let candidates: Vec<_> = policy.clusters.iter().copied().filter(has_family).collect();
@@ -158,7 +158,7 @@ pub fn explain_name(
         policy.quality.zip(path).map(|(quality, measure)| ExplainedPath { quality, measure })
     };
     let ttl = explain_ttl(view, &placement, client.source, result, now);
-    let target = choice.and_then(|choice| view.cname_target(pools, &choice, placement.slot));
+    let target = choice.and_then(|choice| view.cname_target(pools, &choice, placement.node_slot));
     let share = plan.find_share_group(route, &client).map(|(part, group)| {
         let (first, last) = (group.buckets.start, group.buckets.end - 1);
         format!(
@@ -263,7 +263,7 @@ fn format_location(location: &GeoLocation) -> String {
 fn describe_cost_basis(policy: &Policy, ranking: &ClientRanking, unix_time: Option<Duration>) -> String {
     let first = ranking.order.first().and_then(|first| policy.rtt_rows.get(first.rtt_row?));
     match (ranking.basis, first) {
-        (CostBasis::Estimate, _) => "great-circle distance".into(),
+        (CostBasis::Estimate, _) => format!("{} distance", policy.distance.keyword()),
         (CostBasis::FileOrder, _) => "configuration order (no coordinates available)".into(),
         (CostBasis::Measured, Some(row)) if row.networks > 0 => {
             let format_point = |point: GeoPoint| format!("{};{}", point.lat(), point.lon());

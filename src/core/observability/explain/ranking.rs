@@ -14,6 +14,7 @@ use crate::health::check::leaf_checks;
 use crate::health::overrides::EffectiveOverride;
 use crate::health::quality::PathQuality;
 use crate::steering::choose::PoolStatus;
+use crate::steering::distance::DistanceModel;
 use crate::steering::rank::ClientRanking;
 use crate::steering::ranker::RankReason;
 use crate::steering::rerank::undamped_penalty_ms;
@@ -178,6 +179,8 @@ pub(super) fn explain_ranked_list(
         let rank = placement.list.clusters.iter().position(|candidate| candidate == id);
         rank.map_or(0.0, |rank| placement.list.costs_ms[rank])
     };
+    let policy = snapshot.plan.services[route.service.0 as usize].policy;
+    let is_backbone = snapshot.plan.policies[usize::from(policy.0)].distance == DistanceModel::Backbone;
     let explain_cluster = |id: &ClusterId| {
         let cluster = snapshot.plan.inventory.cluster(*id);
         let ranked = ranking.and_then(|ranking| ranking.order.iter().find(|ranked| ranked.cluster == *id));
@@ -185,10 +188,16 @@ pub(super) fn explain_ranked_list(
             let basis = match ranked.reason {
                 RankReason::Rule => "by rule",
                 RankReason::Cost => "by cost",
+                RankReason::Proximity if is_backbone && ranked.distance_km.is_some() => {
+                    "by distance from the nearest hub"
+                }
                 RankReason::Proximity => "by distance to the best cluster",
                 RankReason::FileOrder => "by configuration order",
             };
             match ranked.distance_km {
+                Some(km) if !ranked.via.is_empty() => {
+                    format!("{basis}, {km:.0} km from the client via {}", ranked.via.join(", "))
+                }
                 Some(km) => format!("{basis}, {km:.0} km from the client"),
                 None => basis.into(),
             }

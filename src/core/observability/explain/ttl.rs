@@ -43,10 +43,10 @@ pub(super) fn explain_ttl(
     let pools = snapshot.pools_for_client(route, mapping);
     let (choices, count) = snapshot.choose_spread_clusters(pools, route, mapping, choice);
     // A CNAME points to one cluster, even with `spread_answers`.
-    let count = if view.cname_target(pools, &choice, mapping.slot).is_some() { 1 } else { count };
+    let count = if view.cname_target(pools, &choice, mapping.node_slot).is_some() { 1 } else { count };
     let ttls = choices[..count].iter().map(|choice| {
         let mut buffer = None;
-        let addresses = view.select_addresses(pools, choice, (mapping.slot, source, 0), &mut buffer);
+        let addresses = view.select_addresses(pools, choice, (mapping.node_slot, source, 0), &mut buffer);
         addresses.ttl_with_reason(route.ttl_secs, now)
     });
     match ttls.min_by_key(|(secs, _)| *secs) {

@@ -24,6 +24,7 @@ mod table_rows;
 use self::regions::ClientGrid;
 use self::residuals::RttResiduals;
 use self::samples::SampleCollector;
+use crate::steering::distance::{DistanceModel, SiteDistances};
 use crate::steering::rules::RttRow;
 use crate::topology::cluster::{ClusterId, Inventory};
 use crate::topology::geo::location_table::LocationTable;
@@ -61,21 +62,24 @@ pub struct LearnStats {
 }
 
 /// Builds a table of the estimated RTT from each client region and carrier to each cluster, based on the
-/// measured `samples`. The table is cut off at `max_rows` rows.
+/// measured `samples`. Routes without samples are estimated with `model`. The table is cut off at `max_rows`
+/// rows.
 pub fn learn_rtt_table(
     samples: SampleCollector,
     locations: &LocationTable,
     inventory: &Inventory,
+    model: DistanceModel,
     max_rows: usize,
 ) -> LearnedRttTable {
     let samples = samples.finish();
     let mut stats = LearnStats { sampling_interval: samples.sampling_interval, ..LearnStats::default() };
-    let (residuals, excesses) = RttResiduals::new(samples, locations, inventory, &mut stats);
+    let sites = SiteDistances::new(model, inventory.clusters.iter().map(|cluster| cluster.location));
+    let (residuals, excesses) = RttResiduals::new(samples, locations, inventory, &sites, &mut stats);
     let delays = recent_delay::estimate_recent_delays(excesses, &residuals);
     stats.slowed_routes = delays.0.values().filter(|delay| delay.ms > 0.0).count();
     let baseline = baseline::compute_baseline(residuals);
     stats.countries = baseline.countries.len();
-    let mut rows = table_rows::build_rows(&baseline, &delays, &ClientGrid::new(locations), inventory);
+    let mut rows = table_rows::build_rows(&baseline, &delays, &ClientGrid::new(locations), inventory, &sites);
     stats.dropped_rows = rows.len().saturating_sub(max_rows);
     rows.truncate(max_rows);
     LearnedRttTable { rows, stats }

@@ -6,7 +6,7 @@ use super::LearnStats;
 use super::medians::median;
 use super::regions::{NetworkGroup, NetworkRegion};
 use super::samples::{CollectedSamples, MinRtt, SampleNetwork, TimedSample};
-use crate::steering::ranker::{estimate_rtt_ms, speed_of_light_rtt_ms};
+use crate::steering::distance::{PathEnd, SiteDistances, speed_of_light_rtt_ms};
 use crate::topology::cluster::{ClusterId, Inventory};
 use crate::topology::geo::location_table::LocationTable;
 use crate::topology::geo::vector::UnitVector;
@@ -61,6 +61,7 @@ struct ClusterDistances<'p> {
     locations: &'p LocationTable,
     /// The location of each cluster.
     sites: Vec<Option<UnitVector>>,
+    estimates: &'p SiteDistances,
 }
 
 impl ClusterDistances<'_> {
@@ -71,9 +72,20 @@ impl ClusterDistances<'_> {
             .map(|(region, point)| (region, UnitVector::from_point(point)))
     }
 
-    /// Returns the distance to a cluster, or `None` if the cluster has no location.
+    /// Returns the origin of a network's estimated RTTs, or `None` if it lacks coordinates.
+    fn origin(&self, network: SampleNetwork) -> Option<PathEnd> {
+        let location = self.locations.lookup(network.first_address());
+        Some(self.estimates.model.origin(location.point?, location.country))
+    }
+
+    /// Returns the estimated RTT to a cluster, or `None` if the cluster has no location or is behind a proxy.
+    fn estimate_rtt_ms(&self, from: &PathEnd, to: ClusterId) -> Option<f64> {
+        self.sites[usize::from(to.0)].and_then(|_| self.estimates.estimate_rtt_ms(from, to.0.into()))
+    }
+
+    /// Returns the great-circle distance to a cluster, or `None` if the cluster has no location.
     fn distance_km(&self, from: UnitVector, to: ClusterId) -> Option<f64> {
-        Some(from.distance_meters(self.sites[usize::from(to.0)]?) / 1000.0)
+        Some(from.distance_km(self.sites[usize::from(to.0)]?))
     }
 
     /// Returns whether an RTT is below the speed-of-light bound between `from` and its cluster.
@@ -105,12 +117,13 @@ impl RttResiduals {
         samples: CollectedSamples,
         locations: &LocationTable,
         inventory: &Inventory,
+        estimates: &SiteDistances,
         stats: &mut LearnStats,
     ) -> (RttResiduals, ExcessDelays) {
         let CollectedSamples { mut min_rtts, past, recent, window_start, .. } = samples;
         let sites =
             inventory.clusters.iter().map(|cluster| cluster.location.map(UnitVector::from_point)).collect();
-        let mut distances = ClusterDistances { locations, sites };
+        let mut distances = ClusterDistances { locations, sites, estimates };
         stats.proxied = distances.find_proxied_clusters(&min_rtts);
         stats.proxied.iter().for_each(|id| distances.sites[usize::from(id.0)] = None);
         min_rtts.retain(|min_rtt| distances.sites[usize::from(min_rtt.route.cluster().0)].is_some());
@@ -131,14 +144,15 @@ impl RttResiduals {
             networks.push(network);
             regions.push(region);
             let ids = (0..).map(ClusterId).take(distances.sites.len());
+            let origin = distances.origin(network);
             let nearest = ids
-                .filter_map(|id| Some((id, distances.distance_km(from, id)?)))
+                .filter_map(|id| Some((id, distances.estimate_rtt_ms(origin.as_ref()?, id)?)))
                 .min_by(|a, b| a.1.total_cmp(&b.1));
-            nearest_residuals.extend(nearest.and_then(|(id, km)| {
+            nearest_residuals.extend(nearest.and_then(|(id, estimate_ms)| {
                 network_rtts
                     .iter()
                     .find(|min_rtt| min_rtt.route.cluster() == id)
-                    .map(|min_rtt| residual_ms(min_rtt, km))
+                    .map(|min_rtt| residual_ms(min_rtt, estimate_ms))
             }));
         }
         stats.networks = networks.len();
@@ -160,8 +174,12 @@ impl RttResiduals {
         let [past, recent] = [past, recent].map(|samples| samples.into_iter().filter_map(excess).collect());
         let residuals = min_rtts.into_iter().filter_map(|min_rtt| {
             let (network, cluster) = (min_rtt.route.network(), min_rtt.route.cluster());
-            let km = distances.distance_km(distances.locate(network)?.1, cluster)?;
-            Some(RttResidual { network: network_index(network)?, cluster, ms: residual_ms(&min_rtt, km) })
+            let estimate_ms = distances.estimate_rtt_ms(&distances.origin(network)?, cluster)?;
+            Some(RttResidual {
+                network: network_index(network)?,
+                cluster,
+                ms: residual_ms(&min_rtt, estimate_ms),
+            })
         });
         let mut carrier_sizes = BTreeMap::new();
         regions.iter().for_each(|region| *carrier_sizes.entry(region.carrier_group()).or_default() += 1);
@@ -189,10 +207,10 @@ fn group_by_network(min_rtts: &[MinRtt]) -> impl Iterator<Item = &[MinRtt]> {
     min_rtts.chunk_by(|a, b| a.route.network() == b.route.network())
 }
 
-/// Returns by how many ms a network's minimum measured RTT exceeds the RTT estimated for a distance of `km`.
+/// Returns by how many ms a network's minimum measured RTT exceeds the estimate.
 /// The result is negative if the network is faster.
-fn residual_ms(min_rtt: &MinRtt, km: f64) -> f32 {
-    (micros_to_ms(min_rtt.rtt_micros) - estimate_rtt_ms(km)) as f32
+fn residual_ms(min_rtt: &MinRtt, estimate_ms: f64) -> f32 {
+    (micros_to_ms(min_rtt.rtt_micros) - estimate_ms) as f32
 }
 
 fn micros_to_ms(micros: u32) -> f64 {

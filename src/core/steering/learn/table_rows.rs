@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use super::baseline::RttBaseline;
 use super::regions::{ClientGrid, NetworkRegion, RttCorrection, RttCorrections};
-use crate::steering::ranker::{estimate_rtt_ms, speed_of_light_rtt_ms};
+use crate::steering::distance::{SiteDistances, speed_of_light_rtt_ms};
 use crate::steering::rules::{RttRow, RttSource};
 use crate::topology::cluster::{ClusterId, Inventory};
 use crate::topology::geo::vector::UnitVector;
@@ -20,6 +20,7 @@ pub(super) fn build_rows(
     delays: &RttCorrections,
     grid: &ClientGrid,
     inventory: &Inventory,
+    sites: &SiteDistances,
 ) -> Vec<RttRow> {
     let (mut rows, mut carrier_rows) = (Vec::new(), Vec::new());
     for &country in &baseline.countries {
@@ -28,11 +29,11 @@ pub(super) fn build_rows(
                 UnitVector::from_point(cell.centroid),
                 NetworkRegion { country, cell: cell.cell, carrier: None },
             );
+            let origin = sites.model.origin(cell.centroid, Some(country));
             // `carrier_terms` holds what a carrier adds to the baseline correction and to the recent delay.
             let build_row = |source: RttSource, cluster: ClusterId, carrier_terms: [RttCorrection; 2]| {
-                let km = centroid
-                    .distance_meters(UnitVector::from_point(inventory.cluster(cluster).location?))
-                    / 1000.0;
+                let km = centroid.distance_km(UnitVector::from_point(inventory.cluster(cluster).location?));
+                let estimate_ms = sites.estimate_rtt_ms(&origin, cluster.0.into())?;
                 let regional = baseline
                     .corrections
                     .regional_correction(region, cluster)
@@ -40,7 +41,7 @@ pub(super) fn build_rows(
                 let delay = (delays.regional_correction(region, cluster).unwrap_or_default().ms
                     + carrier_terms[1].ms)
                     .max(0.0);
-                let ms = (estimate_rtt_ms(km) + f64::from(regional.ms + carrier_terms[0].ms + delay))
+                let ms = (estimate_ms + f64::from(regional.ms + carrier_terms[0].ms + delay))
                     .max(speed_of_light_rtt_ms(km));
                 let networks = Some(carrier_terms[0].networks.max(carrier_terms[1].networks))
                     .filter(|networks| *networks > 0);

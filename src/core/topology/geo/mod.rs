@@ -1,5 +1,6 @@
 //! IP geolocation: data sources, country data, distances, and the prefix map from addresses to ranked lists.
 
+pub(crate) mod backbone;
 pub mod cities;
 mod cities_table;
 pub(crate) mod codec;

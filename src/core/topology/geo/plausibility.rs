@@ -27,6 +27,10 @@ impl LandPoints {
         LandPoints(cities.chain(countries).chain(cells).collect())
     }
 
+    pub(super) fn into_points(self) -> impl Iterator<Item = (GeoPoint, Country)> {
+        self.0.into_iter()
+    }
+
     /// Returns the countries that have land within `radius_km` of `point`. May contain duplicates.
     pub fn countries_near(&self, point: GeoPoint, radius_km: f64) -> impl Iterator<Item = Country> {
         self.0

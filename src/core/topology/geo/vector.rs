@@ -21,10 +21,27 @@ impl UnitVector {
     /// decision.
     #[inline]
     pub(crate) fn distance_meters(self, other: UnitVector) -> f64 {
-        let ([a, b, c], [x, y, z]) = (self.0, other.0);
-        let chord_squared = (a - x) * (a - x) + (b - y) * (b - y) + (c - z) * (c - z);
-        let meters = 2000.0 * EARTH_RADIUS_KM * asin_sqrt((chord_squared / 4.0).min(1.0));
+        let meters = 2000.0 * EARTH_RADIUS_KM * asin_sqrt((self.chord_squared(other) / 4.0).min(1.0));
         (meters + ROUNDING_BIAS) - ROUNDING_BIAS
+    }
+
+    /// Returns [`UnitVector::distance_meters`] in kilometers.
+    #[inline]
+    pub(crate) fn distance_km(self, other: UnitVector) -> f64 {
+        self.distance_meters(other) / 1000.0
+    }
+
+    /// Returns a number that grows with the distance, and is cheaper to compute. It is rounded for the same
+    /// reason as the distance.
+    #[inline]
+    pub(super) fn proximity_key(self, other: UnitVector) -> u64 {
+        (self.chord_squared(other) * 1e10 + ROUNDING_BIAS).to_bits()
+    }
+
+    #[inline]
+    fn chord_squared(self, other: UnitVector) -> f64 {
+        let ([a, b, c], [x, y, z]) = (self.0, other.0);
+        (a - x) * (a - x) + (b - y) * (b - y) + (c - z) * (c - z)
     }
 }
 

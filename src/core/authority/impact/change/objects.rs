@@ -13,8 +13,9 @@ use crate::dns::zone::denial::DenialMethod;
 use crate::dns::zone::lookup::LookupResult;
 use crate::dns::zone::record::{Record, rtype};
 use crate::dns::zone::version::is_newer_serial;
+use crate::steering::distance::DistanceModel;
 use crate::steering::service::{AllDownAction, Ipv6Mode};
-use crate::topology::cluster::{Cluster, FailbackMode, Inventory, IpFamily, Node, NodeOrigin};
+use crate::topology::cluster::{Cluster, ClusterId, FailbackMode, Inventory, IpFamily, Node, NodeOrigin};
 use crate::topology::discovery::DiscoverySource;
 
 /// Size of the five integers at the end of SOA RDATA: serial, refresh, retry, expire and minimum.
@@ -108,7 +109,7 @@ fn describe_services(plan: &Plan) -> BTreeMap<String, Vec<String>> {
             format!("policy {}", policy.key),
             format!("check {}", check.unwrap_or("(cluster default)")),
             format!("ttl {}s", service.ttl_secs),
-            format!("answers {}", service.max_addresses),
+            format!("answers {}", service.answers.max_addresses),
             match service.all_down {
                 AllDownAction::ServeAll => "all_down serve-all".into(),
                 AllDownAction::ServFail => "all_down servfail".into(),
@@ -121,6 +122,10 @@ fn describe_services(plan: &Plan) -> BTreeMap<String, Vec<String>> {
         details.extend(
             (service.spread_answers > 1).then(|| format!("spread_answers {}", service.spread_answers)),
         );
+        let has_weights = |id: &ClusterId| plan.inventory.cluster(*id).has_unequal_weights();
+        let is_weighted = service.answers.follows_weights && policy.clusters.iter().any(has_weights);
+        details.extend(is_weighted.then(|| "answers 1 for unequal weights".into()));
+        details.extend((policy.distance == DistanceModel::Backbone).then(|| "distance backbone".into()));
         details.extend(service.sticky.then(|| "sticky".into()));
         details.extend((service.failback == FailbackMode::Manual).then(|| "failback manual".into()));
         details.extend(service.detect_within.map(|within| format!("detect_within {within:?}")));
