@@ -176,9 +176,9 @@ impl BackbonePaths {
     fn shortest_path(&self, from: &BackboneEntry) -> (f64, Option<usize>) {
         let [first, second] = from.hubs.map(|(hub, km)| (km + f64::from(self.from_hubs[hub].0), hub));
         let (km, hub) = if second.0 < first.0 { second } else { first };
-        if km < METRO_DETOUR_KM_MAX {
+        let shares_hub = from.hubs.iter().any(|a| self.site.hubs.iter().any(|b| a.0 == b.0));
+        if shares_hub || km < METRO_DETOUR_KM_MAX {
             let direct_km = from.position.distance_km(self.site.position);
-            let shares_hub = from.hubs.iter().any(|a| self.site.hubs.iter().any(|b| a.0 == b.0));
             // Path lengths are rounded down to whole kilometers.
             if (shares_hub || direct_km < METRO_KM) && direct_km * ACCESS_STRETCH < km + 1.0 {
                 return (direct_km * ACCESS_STRETCH, None);
@@ -266,7 +266,7 @@ mod tests {
     #[test]
     fn path_names_the_hubs_between_its_ends() {
         assert_eq!(hubs_between("Johannesburg", "London"), "Cape Town, Lisbon");
-        assert_eq!(hubs_between("Pune", "Singapore"), "Mumbai, Chennai");
+        assert_eq!(hubs_between("Mumbai", "Singapore"), "Chennai");
         assert_eq!(hubs_between("Philadelphia", "New York"), "");
     }
 
