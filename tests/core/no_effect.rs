@@ -9,7 +9,12 @@ const CLUSTERS: &str = "[check.edge]\nkind = \"tcp\"\nport = 1\n\
     [cluster.fra]\nplace = [50.11, 8.68]\n[cluster.fra.node]\n\
     fra-1 = { addresses = [\"192.0.2.21\"], weight = 100 }\n\
     fra-2 = { addresses = [\"192.0.2.22\"], weight = 100 }\n\
-    fra-3 = { addresses = [\"192.0.2.23\"], weight = 50 }\n";
+    fra-3 = { addresses = [\"192.0.2.23\"], weight = 100 }\n";
+
+/// Returns the clusters with another weight for the last node.
+fn with_last_weight(weight: u32) -> String {
+    CLUSTERS.replace("23\"], weight = 100", &format!("23\"], weight = {weight}"))
+}
 
 /// Returns the diagnostics for a configuration with these clusters and this service.
 fn load_diagnostics(clusters: &str, service: &str) -> String {
@@ -29,10 +34,10 @@ fn load_diagnostics(clusters: &str, service: &str) -> String {
 
 #[test]
 fn weight_too_small_for_a_slot_is_reported_with_the_minimum_weight() {
-    assert_eq!(load_diagnostics(CLUSTERS, "answers = 1\n"), "");
+    assert_eq!(load_diagnostics(&with_last_weight(50), "answers = 1\n"), "");
     let heavy = (3..30).map(|n| format!("n{n} = {{ addresses = [\"10.0.0.{n}\"], weight = 1000 }}\n"));
-    let clusters = CLUSTERS.to_owned() + &heavy.collect::<String>();
-    let with_weight = |weight: u32| clusters.replace("weight = 50", &format!("weight = {weight}"));
+    let heavy: String = heavy.collect();
+    let with_weight = |weight: u32| with_last_weight(weight) + &heavy;
     let warning = load_diagnostics(&with_weight(1), "answers = 1\n");
     let expected = "small/clusters.toml:13:24: warning: node `fra-3` is never returned to clients because its \
                     weight (1) is too low to be assigned any of the cluster's 4096 node slots (increase the \
@@ -46,12 +51,12 @@ fn weight_too_small_for_a_slot_is_reported_with_the_minimum_weight() {
 #[test]
 fn weights_that_long_answers_override_get_a_note() {
     assert_eq!(
-        load_diagnostics(CLUSTERS, ""),
+        load_diagnostics(&with_last_weight(50), ""),
         "small/clusters.toml:11:24: note: the weight of node `fra-1` requests 40% of the clients of cluster \
          `fra`, but the node gets at most 33% because each answer has 3 addresses (set `answers = 1` on the \
          services that use this cluster; clients then have no second address to fall back to)\n"
     );
-    assert_eq!(load_diagnostics(&CLUSTERS.replace("weight = 50", "weight = 100"), ""), "");
+    assert_eq!(load_diagnostics(CLUSTERS, ""), "");
 }
 
 #[test]
