@@ -84,6 +84,7 @@ impl SampledDeployment {
                 writeln!(text, "node.n{node} = [\"192.0.2.{}{node}\"]", cluster + 1).unwrap();
             }
         }
+        text += "[policy.main]\nspread.ipv4 = 24\n";
         for ((country, first_byte, ipv6, size), order) in COUNTRIES.into_iter().zip(orders) {
             let ipv4 = format!("{first_byte}.0.0.0/{}", 6 - size.ilog2());
             files.append("own.csv", &format!("{ipv4},{country},,,\n{ipv6},{country},,,\n"));
@@ -111,14 +112,17 @@ impl SampledDeployment {
         let mut clients = Vec::new();
         for ((_, first_byte, _, size), order) in COUNTRIES.into_iter().zip(orders) {
             let mut by_slot = BTreeMap::new();
-            for network in 0..u32::from(size) << 10 {
+            for network in 0..u32::from(size) << 18 {
                 if by_slot.len() == slots {
                     break;
                 }
-                let address = IpAddr::V4(Ipv4Addr::from((u32::from(first_byte) << 24) + (network << 16)));
+                let address = IpAddr::V4(Ipv4Addr::from((u32::from(first_byte) << 24) + (network << 8)));
                 let (route, subnet) = (&plan.routes[0], ClientSubnet::new(address, 24).unwrap());
-                let slot = plan.map_client(route, &plan.identify_client(route, Some(&subnet), address)).slot;
-                by_slot.entry(slot).or_insert(address);
+                let client = plan.map_client(route, &plan.identify_client(route, Some(&subnet), address));
+                // Reports sample the first node slot of each slot.
+                if slots == 1 || client.node_slot == u16::from(client.slot) {
+                    by_slot.entry(client.slot).or_insert(address);
+                }
             }
             assert_eq!(by_slot.len(), slots);
             clients.extend(by_slot.into_values().map(|address| SampledClient {
