@@ -14,6 +14,14 @@
 /** @typedef {() => void} Undo Restores the player's settings, and removes all timers and listeners. */
 
 /**
+ * @typedef {object} LivePlaylist
+ * @property {string} pathway The current pathway. Right after a switch, the other properties still describe the previous one.
+ * @property {string} url Without the query string, which changes with each request in Low-Latency HLS.
+ * @property {string} edge Identifies the newest segment or part.
+ * @property {number} targetSeconds
+ */
+
+/**
  * What the stall watchdog needs from a player.
  * @typedef {object} PlayerAdapter
  * @property {() => HTMLMediaElement | null | undefined} video The media element, while the player is supposed to load a stream.
@@ -32,6 +40,11 @@
   const RETRY_MS = 1000;
   /** The lower limit of all timeouts. A new connection takes four round trips, and a busy node up to a second more. */
   const MIN_TIMEOUT_MS = 2000;
+  /**
+   * The timeout of a stream without a second pathway, as in stock hls.js. DNS must have failed over before the retry, because Chromium
+   * caches the answer for a minute, and then waits two more for the dead address.
+   */
+  const DNS_FAILOVER_MS = 10000;
   /** How long a failed pathway is used only as a last resort. The same as in hls.js. */
   const PENALTY_MS = 300000;
   /** The target durations after which an unchanged playlist is frozen. RFC 8216 allows 1.5, and players poll every 0.5 after a miss. */
@@ -84,6 +97,11 @@
     }
 
     /** @param {string} pathway */
+    remove(pathway) {
+      this.expiry.delete(pathway);
+    }
+
+    /** @param {string} pathway */
     has(pathway) {
       return (this.expiry.get(pathway) ?? 0) > performance.now();
     }
@@ -99,23 +117,56 @@
   }
 
   /**
-   * Calls `onFrozen` whenever a live playlist stops advancing.
-   * @param {() => { edge: string, targetSeconds: number } | null} readPlaylist `edge` identifies the pathway and its newest segment.
-   * @param {() => void} onFrozen
+   * Leaves a pathway whose live playlist stops advancing. If the next pathway resumes from the same segment, the encoder had stopped,
+   * so the penalties are lifted.
+   * @param {() => LivePlaylist | null} readPlaylist
+   * @param {PathwayPenalties} penalties
+   * @param {() => void} leavePathway
    * @returns {Undo}
    */
-  function watchPlaylist(readPlaylist, onFrozen) {
-    let lastEdge = "";
+  function watchPlaylist(readPlaylist, penalties, leavePathway) {
+    /** @type {LivePlaylist | null} */
+    let previous = null;
+    /** @type {LivePlaylist[]} */
+    let abandoned = [];
     let unchangedMs = 0;
     return poll(() => {
       const playlist = readPlaylist();
-      unchangedMs = playlist?.edge === lastEdge ? unchangedMs + POLL_MS : 0;
-      lastEdge = playlist?.edge ?? "";
+      const isSameSource = playlist?.pathway === previous?.pathway && playlist?.url === previous?.url;
+      const hasAdvanced = playlist?.edge !== previous?.edge;
+      if (isSameSource && hasAdvanced) {
+        for (const { pathway, edge } of abandoned) if (edge === previous?.edge) penalties.remove(pathway);
+        abandoned = [];
+      }
+      unchangedMs = isSameSource && !hasAdvanced ? unchangedMs + POLL_MS : 0;
+      previous = playlist;
       if (playlist && unchangedMs >= Math.max(playlist.targetSeconds * 1000, MIN_TIMEOUT_MS) * FROZEN_TARGET_DURATIONS) {
         unchangedMs = 0;
-        onFrozen();
+        abandoned = [...abandoned.filter(({ pathway }) => pathway !== playlist.pathway), playlist];
+        leavePathway();
       }
     });
+  }
+
+  /**
+   * Gives a new pathway's playlist the timeline of the previous one. hls.js maps timestamps by discontinuity number, but nginx-rtmp
+   * omits EXT-X-DISCONTINUITY-SEQUENCE, so the numbers of two playlists can differ for the same segment.
+   * @param {import("hls.js").LevelDetails} playlist
+   * @param {import("hls.js").LevelDetails} previous
+   */
+  function continueTimeline(playlist, previous) {
+    const sequenceNumber = Math.min(playlist.endSN, previous.endSN);
+    const [shared, known] = [playlist, previous].map(({ fragments, startSN }) => fragments[sequenceNumber - startSN]);
+    if (!shared || !known || shared.relurl?.split("?")[0] !== known.relurl?.split("?")[0]) return;
+    const [discontinuities, seconds] = [known.cc - shared.cc, known.start - shared.start];
+    // A higher number than before is harmless, because hls.js has no mapping for it yet.
+    if (discontinuities <= 0) return;
+    for (const fragment of playlist.fragments) {
+      fragment.cc += discontinuities;
+      fragment.addStart(seconds);
+    }
+    playlist.startCC += discontinuities;
+    playlist.endCC += discontinuities;
   }
 
   /**
@@ -191,6 +242,8 @@
     /** @type {string | undefined} The pathway of the requests in flight. */
     let loadingPathway;
     let hasStarted = false;
+    /** @type {import("hls.js").LevelDetails | undefined} */
+    let previousPlaylist;
     /** @type {Map<() => void, ReturnType<typeof setTimeout>>} */
     const timers = new Map();
 
@@ -243,8 +296,11 @@
 
     /** @type {Partial<import("hls.js").HlsListeners>} */
     const listeners = {
+      [Events.MANIFEST_LOADED]: (_, { contentSteering }) => {
+        setMediaTimeout(contentSteering || player.pathways.length > 1 ? timeoutMs : Math.max(timeoutMs, DNS_FAILOVER_MS));
+      },
       [Events.MANIFEST_PARSED]: () => {
-        priority = undefined;
+        priority = previousPlaylist = undefined;
         loadingPathway = currentPathway();
       },
       [Events.STEERING_MANIFEST_LOADED]: (_, { steeringManifest }) => {
@@ -254,6 +310,10 @@
         listed.splice(0, listed.length, ...penalties.rank(listed));
       },
       [Events.LEVEL_LOADING]: () => void (hasStarted = true),
+      [Events.LEVEL_UPDATED]: (_, { details }) => {
+        if (details.live && previousPlaylist) continueTimeline(details, previousPlaylist);
+        previousPlaylist = details;
+      },
       [Events.LEVELS_UPDATED]: () => schedule(restartOnNewPathway),
       [Events.ERROR]: (_, { type, details, fatal, response }) => {
         if (type === ErrorTypes.NETWORK_ERROR && /^(level|audioTrack|frag)Load/.test(details)) leavePathway();
@@ -279,16 +339,18 @@
       maxRetryDelayMs: RETRY_MS,
       shouldRetry: (_, count, isTimeout, response, isRetryable) => isTimeout || response?.code === 0 || (isRetryable && count < 2),
     };
-    const policy = (/** @type {number} */ maxLoadTimeMs, /** @type {typeof retry | null} */ retries) => ({
-      default: { maxTimeToFirstByteMs: timeoutMs, maxLoadTimeMs, timeoutRetry: retries, errorRetry: retries },
-    });
+    const immediateRetry = { ...retry, retryDelayMs: 0, maxRetryDelayMs: 0 };
+    const setMediaTimeout = (/** @type {number} */ maxTimeToFirstByteMs) => {
+      const policy = { maxTimeToFirstByteMs, errorRetry: retry, timeoutRetry: maxTimeToFirstByteMs > timeoutMs ? immediateRetry : retry };
+      player.config.playlistLoadPolicy = { default: { ...policy, maxLoadTimeMs: 2 * maxTimeToFirstByteMs } };
+      player.config.fragLoadPolicy = { default: { ...policy, maxLoadTimeMs: 5 * maxTimeToFirstByteMs } };
+    };
     const { manifestLoadPolicy, steeringManifestLoadPolicy, playlistLoadPolicy, fragLoadPolicy } = player.config;
     Object.assign(player.config, {
-      manifestLoadPolicy: policy(2 * timeoutMs, null),
+      manifestLoadPolicy: { default: { maxTimeToFirstByteMs: timeoutMs, maxLoadTimeMs: 2 * timeoutMs, timeoutRetry: null, errorRetry: null } },
       steeringManifestLoadPolicy: { default: { ...steeringManifestLoadPolicy.default, maxTimeToFirstByteMs: timeoutMs } },
-      playlistLoadPolicy: policy(2 * timeoutMs, retry),
-      fragLoadPolicy: policy(5 * timeoutMs, retry),
     });
+    setMediaTimeout(timeoutMs);
     loadingPathway = currentPathway();
     subscribe("on");
 
@@ -299,8 +361,10 @@
       cancelTimers,
       watchPlaylist(() => {
         const playlist = player.loadingEnabled ? livePlaylist() : null;
-        return playlist && { edge: `${loadingPathway} ${playlist.endSN} ${playlist.lastPartIndex}`, targetSeconds: playlist.targetduration };
-      }, leavePathway),
+        if (!playlist) return null;
+        const edge = `${playlist.endSN} ${playlist.lastPartIndex}`;
+        return { pathway: loadingPathway ?? "", url: playlist.url.split("?")[0], edge, targetSeconds: playlist.targetduration };
+      }, penalties, leavePathway),
       watchPlayback(
         {
           video: () => (player.loadingEnabled ? player.media : null),
@@ -480,9 +544,9 @@
         const playlist = player.paused() ? null : engine()?.playlists?.media();
         // A playlist that video.js derives from an MPD only changes with the MPD, which steering does not move.
         if (!playlist?.segments || playlist.endList || steering()?.manifestType_ !== "HLS") return null;
-        const edge = `${steering().currentPathway} ${playlist.mediaSequence + playlist.segments.length}`;
-        return { edge, targetSeconds: playlist.targetDuration };
-      }, leavePathway),
+        const edge = `${playlist.mediaSequence + playlist.segments.length}`;
+        return { pathway: steering().currentPathway, url: playlist.resolvedUri, edge, targetSeconds: playlist.targetDuration };
+      }, penalties, leavePathway),
       watchPlayback(
         {
           video: () => (player.currentSrc() ? player.el().querySelector("video, audio") : null),

@@ -225,6 +225,11 @@ fn players_retry_a_missing_manifest_and_leave_a_frozen_stream() {
     run_player_script("players_recovery.js");
 }
 
+#[test]
+fn players_resume_without_a_reload_after_an_ingest_failover() {
+    run_player_script("players_ingest.js");
+}
+
 /// Runs a script from this directory in which browser players play a live stream.
 fn run_player_script(script: &str) {
     let directory = tempfile::tempdir().unwrap();
