@@ -244,6 +244,8 @@
     let hasStarted = false;
     /** @type {import("hls.js").LevelDetails | undefined} */
     let previousPlaylist;
+    let previousLevel = -1;
+    let highestStartSN = 0;
     /** @type {Map<() => void, ReturnType<typeof setTimeout>>} */
     const timers = new Map();
 
@@ -301,6 +303,7 @@
       },
       [Events.MANIFEST_PARSED]: () => {
         priority = previousPlaylist = undefined;
+        highestStartSN = 0;
         loadingPathway = currentPathway();
       },
       [Events.STEERING_MANIFEST_LOADED]: (_, { steeringManifest }) => {
@@ -310,8 +313,17 @@
         listed.splice(0, listed.length, ...penalties.rank(listed));
       },
       [Events.LEVEL_LOADING]: () => void (hasStarted = true),
-      [Events.LEVEL_UPDATED]: (_, { details }) => {
-        if (details.live && previousPlaylist) continueTimeline(details, previousPlaylist);
+      [Events.LEVEL_UPDATED]: (_, { details, level }) => {
+        if (details.live && previousPlaylist) {
+          continueTimeline(details, previousPlaylist);
+          // After a long outage, the packager may number its segments from the start again. A stale playlist would not advance.
+          const isAdvancing = details.url === previousPlaylist.url && details.endSN > previousPlaylist.endSN;
+          if (isAdvancing && details.endSN < highestStartSN) schedule(reloadAndResume);
+        }
+        // Renditions may number their segments independently.
+        if (level !== previousLevel) highestStartSN = 0;
+        previousLevel = level;
+        highestStartSN = Math.max(highestStartSN, details.startSN);
         previousPlaylist = details;
       },
       [Events.LEVELS_UPDATED]: () => schedule(restartOnNewPathway),
