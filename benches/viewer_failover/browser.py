@@ -6,31 +6,43 @@ import os
 import queue
 import subprocess
 import threading
+import time
 from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
 from sandbox.deployment import START_TIMEOUT_SECS
-from sandbox.processes import SandboxError, wait_until
+from sandbox.processes import SandboxError
 from sandbox.topology import ZONE
 
-from .clients import VIEWED_STREAM
+from .clients import STREAM
+from .model import Client
 from .playback import Playback
 
 Message = dict[str, Any]
 
 OPTIONS = """
-    --headless --no-sandbox --disable-gpu --no-first-run --no-proxy-server --ignore-certificate-errors --no-startup-window
-    --disable-background-networking --disable-component-update --disable-extensions --disable-background-timer-throttling
-    --disable-features=SpareRendererForSitePerProcess --window-size=320,240 --user-data-dir=browser --remote-debugging-pipe
+    --no-sandbox --disable-gpu --no-proxy-server --ignore-certificate-errors --autoplay-policy=no-user-gesture-required
+    --disable-audio-output --disable-background-timer-throttling --disable-features=SpareRendererForSitePerProcess
+    --window-size=320,240 --user-data-dir=browser --remote-debugging-pipe
 """.split()
+PAGE_QUERIES = {
+    Client.STEERED_SCRIPT: "steering=on&script=on",
+    Client.STEERED_STOCK: "steering=on&script=off",
+    Client.UNSTEERED_SCRIPT: "steering=off&script=on",
+    Client.UNSTEERED_STOCK: "steering=off&script=off",
+}
 # Calls `reportProgress` while the video plays. A seek also changes `currentTime`, but shows no moving picture.
 REPORT_PROGRESS = """{
     let previous = 0;
     setInterval(() => {
         const video = document.querySelector("video");
-        if (!video) return;
+        if (!video || typeof hls === "undefined") return;
+        // Without the script, nothing restarts hls.js after a fatal error.
+        if (location.search.includes("script=off") && previous > 0 && !hls.loadingEnabled && video.readyState < 3) reportProgress("stopped");
+        // Drawing without a GPU would take more CPU time than playback.
+        video.hidden = true;
         if (video.currentTime !== previous && !video.seeking && video.readyState > video.HAVE_CURRENT_DATA) reportProgress("");
         previous = video.currentTime;
     }, 200);
@@ -40,55 +52,65 @@ REPORT_PROGRESS = """{
 class Page:
     """An open player page."""
 
-    def __init__(self) -> None:
+    def __init__(self, log: Path) -> None:
+        self._log = log
         self.playback = Playback()
         # The server of the latest segment, or before that of the page itself.
         self.hostname: str | None = None
         self.address: str | None = None
 
-    def wait_for_address(self) -> str | None:
-        """Waits for the first response, and returns its server's address."""
-        wait_until(lambda: self.address, START_TIMEOUT_SECS)
-        return self.address
-
     def handle_event(self, method: str, parameters: Message) -> None:
         """Records playback progress and loaded segments."""
-        if method == "Runtime.bindingCalled":
+        if method == "Runtime.bindingCalled" and parameters["payload"] == "stopped":
+            self.playback.has_stopped = True
+        elif method == "Runtime.bindingCalled":
             self.playback.advance()
+        elif method == "Network.requestWillBeSent":
+            self._write_log(parameters["requestId"], parameters["request"]["url"])
+        elif method == "Network.loadingFailed":
+            self._write_log(parameters["requestId"], parameters["errorText"])
         elif method == "Network.responseReceived":
+            self._write_log(parameters["requestId"], parameters["response"]["status"], parameters["response"].get("remoteIPAddress"))
             url = urlsplit(parameters["response"]["url"])
             if url.path == "/" or url.path.endswith(".ts"):
                 self.hostname, self.address = url.hostname, parameters["response"].get("remoteIPAddress")
 
+    def _write_log(self, *values: object) -> None:
+        with self._log.open("a") as log:
+            print(f"{time.monotonic():.2f}", *values, file=log)
+
 
 class Browser:
-    """A Chromium process, which is reused for all runs."""
+    """A Chromium process."""
 
     def __init__(self, directory: Path) -> None:
+        self._directory = directory
         self._ids = itertools.count(1)
         self._replies: queue.Queue[Message] = queue.Queue()
         self._pages: dict[str, Page] = {}
         # Chromium reads commands from file descriptor 3, and writes to 4.
-        command = ["sh", "-c", 'exec chromium "$@" 3<&0 4>&1 </dev/null >browser.log 2>&1', "sh", *OPTIONS]
+        script = 'exec chromium-headless-shell "$@" 3<&0 4>&1 </dev/null >browser.log 2>&1'
+        # Chromium would raise its own priority, and delay the servers.
+        command = ["setpriv", "--bounding-set=-sys_nice", "sh", "-c", script, "sh", *OPTIONS]
         environment = {**os.environ, "HOME": str(directory), "TMPDIR": str(directory)}
         process = subprocess.Popen(command, cwd=directory, env=environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
         assert process.stdin and process.stdout
         self._commands, self._messages = process.stdin, process.stdout
         threading.Thread(target=self._read_messages, daemon=True).start()
 
-    def open_player(self, stack: ExitStack, steering: str) -> Page:
-        """Opens the player, with `steering` set to `on` or `off`. The page has its own connections and its own DNS cache."""
+    def open_player(self, stack: ExitStack, client: Client) -> Page:
+        """Opens the player. The page has its own connections and its own DNS cache."""
         context = self._call("Target.createBrowserContext", {})
         stack.callback(self._call, "Target.disposeBrowserContext", context)
         target = self._call("Target.createTarget", {"url": "about:blank", **context})
         session = self._call("Target.attachToTarget", {**target, "flatten": True})["sessionId"]
-        page = self._pages[session] = Page()
+        page = self._pages[session] = Page(self._directory / f"{client.name.lower()}.log")
         stack.callback(self._pages.pop, session)
         for domain in ("Network", "Page", "Runtime"):
             self._call(f"{domain}.enable", {}, session)
         self._call("Runtime.addBinding", {"name": "reportProgress"}, session)
         self._call("Page.addScriptToEvaluateOnNewDocument", {"source": REPORT_PROGRESS}, session)
-        self._call("Page.navigate", {"url": f"http://play.{ZONE}/?stream={VIEWED_STREAM}&steering={steering}"}, session)
+        self._call("Page.navigate", {"url": f"http://play.{ZONE}/?stream={STREAM}&{PAGE_QUERIES[client]}"}, session)
         return page
 
     def _call(self, method: str, parameters: Message, session: str | None = None) -> Message:

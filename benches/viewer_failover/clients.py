@@ -1,28 +1,51 @@
 """The clients other than the browser. Each one runs until its `ExitStack` is closed."""
 
 import contextlib
-import http.client
+import os
 import re
-import select
 import socket
+import subprocess
 import threading
 from collections.abc import Callable
 from contextlib import ExitStack
 
-from sandbox.deployment import STARTUP_SEGMENTS, Deployment
+from sandbox.deployment import Deployment
+from sandbox.processes import Daemon
 from sandbox.topology import ORIGIN, ZONE
 
+from .model import Client
 from .playback import Playback
 
-# Viewers watch the stream that the origin publishes itself, so that their results do not include the encoder's failover.
-VIEWED_STREAM = "monitor"
-# One segment duration.
-HLS_TIMEOUT_SECS = 2
-HLS_POLL_SECS = 1
-# Three segments of 2 s, plus the one that has just arrived.
-HLS_MAX_BUFFER_SECS = 8
-# The delay before a connection to the next address starts (RFC 8305).
-CONNECTION_ATTEMPT_DELAY_SECS = 0.25
+STREAM = "show"
+HLS_URL = f"http://play.{ZONE}/hls/{STREAM}.m3u8"
+RTMP_URL = f"rtmp://play.{ZONE}/watch/{STREAM}"
+RETRY_LOOP = f"while sleep 0.25; do nc -z -w 1 play.{ZONE} 80 &&"
+
+# With these options, each player writes a record to standard output for every frame that it shows.
+FFMPEG_OUTPUT = "-an -vf realtime -fps_mode passthrough -flush_packets 1 -f framecrc -"
+MPV = "mpv --no-config --load-scripts=no --osc=no --ytdl=no --vo=null --ao=null --term-status-msg='frame ${=time-pos}' 2>&1"
+VIDEO_SINK, AUDIO_SINK = "checksumsink sync=true", "fakesink sync=true"
+# VLC does not run as root.
+VLC = "unshare --user vlc --intf dummy --no-dbus --no-osd --aout dummy --vout yuv --yuv-file /dev/fd/3 3>&1 1>&2"
+
+# The configured players use the settings in docs/media-servers.md.
+PLAYER_COMMANDS = {
+    Client.FFMPEG_HLS: f"{RETRY_LOOP} ffmpeg -nostdin -v error -xerror -rw_timeout 2000000 -i {HLS_URL} {FFMPEG_OUTPUT}; done",
+    Client.MPV: f"{MPV} --loop-playlist=force --network-timeout=2 --demuxer-lavf-o=rw_timeout=2000000 {HLS_URL}",
+    Client.MPV_STOCK: f"{MPV} {HLS_URL}",
+    Client.GSTREAMER: f"{RETRY_LOOP} gst-launch-1.0 -q souphttpsrc location={HLS_URL} ! hlsdemux ! decodebin name=d "
+    f"d. ! video/x-raw ! queue ! watchdog timeout=3000 ! {VIDEO_SINK} d. ! audio/x-raw ! queue ! {AUDIO_SINK}; done",
+    Client.GSTREAMER_STOCK: f"gst-launch-1.0 -q playbin3 video-sink='{VIDEO_SINK}' audio-sink='{AUDIO_SINK}' uri={HLS_URL}",
+    Client.VLC_RTMP: f"{VLC} --repeat --avio-options='{{rw_timeout=2500000}}' {RTMP_URL}",
+    Client.VLC: f"{VLC} --repeat --ipv4-timeout=2000 {HLS_URL}",
+    Client.VLC_STOCK: f"{VLC} {HLS_URL}",
+}
+# The programs that the players need, and their Debian packages.
+PLAYER_PACKAGES = {
+    "mpv": "mpv",
+    "vlc": "vlc-bin vlc-plugin-base",
+    "gst-launch-1.0": "gstreamer1.0-tools gstreamer1.0-plugins-good gstreamer1.0-plugins-bad gstreamer1.0-libav",
+}
 
 
 def repeat(stack: ExitStack, interval_secs: float, action: Callable[[], None]) -> None:
@@ -38,75 +61,37 @@ def repeat(stack: ExitStack, interval_secs: float, action: Callable[[], None]) -
     threading.Thread(target=loop, daemon=True).start()
 
 
-class RacingConnection(http.client.HTTPConnection):
-    """An HTTP connection that resolves its host for every reconnect, and uses the first address that accepts."""
-
-    def connect(self) -> None:
-        addresses = [entry[4] for entry in socket.getaddrinfo(self.host, self.port, socket.AF_INET, socket.SOCK_STREAM)]
-        pending: list[socket.socket] = []
-        with ExitStack() as attempts:
-            while addresses or pending:
-                if addresses:
-                    pending.append(attempts.enter_context(socket.socket()))
-                    pending[-1].setblocking(False)
-                    pending[-1].connect_ex(addresses.pop(0))
-                finished = select.select([], pending, [], CONNECTION_ATTEMPT_DELAY_SECS if addresses else HLS_TIMEOUT_SECS)[1]
-                if not finished and not addresses:
-                    break
-                for attempt in finished:
-                    pending.remove(attempt)
-                    if attempt.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR) == 0:
-                        self.sock = attempt.dup()
-                        self.sock.settimeout(HLS_TIMEOUT_SECS)
-                        return
-        raise ConnectionError(f"cannot connect to {self.host}")
-
-
-def start_hls_player(stack: ExitStack) -> Playback:
-    """Starts a model of a native HLS player, which keeps its connection open, has no DNS cache, and retries forever."""
-    playback, connection = Playback(min_freeze_secs=0), RacingConnection(f"play.{ZONE}")
-    loaded: set[str] = set()
-
-    def fetch(name: str) -> bytes:
-        connection.request("GET", f"/hls/{name}")
-        response = connection.getresponse()
-        body = response.read()
-        if response.status != http.client.OK:
-            raise http.client.HTTPException(response.status)
-        return body
-
-    def load_new_segments() -> None:
-        try:
-            for secs, name in re.findall(r"#EXTINF:([\d.]+).*\n(\S+)", fetch(f"{VIEWED_STREAM}.m3u8").decode())[-STARTUP_SEGMENTS:]:
-                if name not in loaded:
-                    fetch(name)
-                    loaded.add(name)
-                    playback.advance(float(secs), HLS_MAX_BUFFER_SECS)
-        except (OSError, http.client.HTTPException):
-            connection.close()
-
-    repeat(stack, HLS_POLL_SECS, load_new_segments)
-    return playback
-
-
-def start_rtmp_viewer(stack: ExitStack, deployment: Deployment) -> Playback:
-    """Starts the documented ffmpeg viewer. It has no buffer, so its picture moves only while frames arrive."""
-    playback, viewer = Playback(), deployment.start_rtmp_viewer(VIEWED_STREAM, "framecrc")
-    stack.callback(viewer.kill)
+def start_player(stack: ExitStack, deployment: Deployment, client: Client) -> Playback:
+    """Starts a player. Its picture moves while it reports frames that differ from the previous one."""
+    if client == Client.FFMPEG_RTMP:
+        player = deployment.start_rtmp_viewer(STREAM, "framecrc")
+    else:
+        log = deployment.directory / f"{client.name.lower()}.log"
+        player = Daemon(["sh", "-c", PLAYER_COMMANDS[client]], log, subprocess.PIPE)
+    stack.callback(player.kill)
+    playback = Playback()
+    is_vlc = VLC in PLAYER_COMMANDS.get(client, "")
+    separator = re.compile(b"FRAME\n" if is_vlc else b"[\r\n]")
+    frame_pattern = re.compile(b"(?s).+" if is_vlc else rb"^0,.*|frame -?[\d.]+|^\d+:\d\d:.*")
 
     def read_frames() -> None:
-        for line in viewer.process.stdout or ():
-            if not line.startswith(b"#"):
-                playback.advance()
+        assert player.process.stdout
+        incomplete = previous = b""
+        while data := os.read(player.process.stdout.fileno(), 1 << 16):
+            *records, incomplete = separator.split(incomplete + data)
+            for frame in filter(None, map(frame_pattern.search, records)):
+                if frame[0] != previous:
+                    playback.advance()
+                previous = frame[0]
+        playback.has_stopped = True
 
     threading.Thread(target=read_frames, daemon=True).start()
     return playback
 
 
-def start_encoder(stack: ExitStack, deployment: Deployment, stream: str) -> Playback:
-    """Starts the documented ffmpeg encoder. Its picture moves while the origin receives the stream."""
+def observe_encoder(stack: ExitStack, deployment: Deployment) -> Playback:
+    """Returns the encoder's playback, which moves while the origin receives the stream."""
     playback, previous_bytes = Playback(), 0
-    stack.callback(deployment.start_encoder(stream).kill)
 
     def poll_origin() -> None:
         nonlocal previous_bytes
@@ -114,7 +99,7 @@ def start_encoder(stack: ExitStack, deployment: Deployment, stream: str) -> Play
             origin.connect(str(deployment.directory / ORIGIN.name / "stat.sock"))
             origin.sendall(b"GET /stat HTTP/1.0\r\n\r\n")
             with origin.makefile() as response:
-                match = re.search(rf"<name>{stream}</name>.*?<bytes_in>(\d+)", response.read(), re.DOTALL)
+                match = re.search(rf"<name>{STREAM}</name>.*?<bytes_in>(\d+)", response.read(), re.DOTALL)
             received_bytes = int(match[1]) if match else 0
             if received_bytes not in (0, previous_bytes):
                 playback.advance()

@@ -6,57 +6,62 @@ from pathlib import Path
 
 
 class Scenario(Enum):
-    """A fault. The values are the row labels."""
+    """A fault. The values are the labels in the report."""
 
     KILL = "cluster killed"
     BLACKHOLE = "cluster blackholed"
     FREEZE = "stream frozen on a live node"
-    DRAIN = "planned drain"
+    DRAIN = "node drained"
+    DRAIN_CLUSTER = "cluster drained"
+    # No node fails, so the run counts removals instead of freezes.
+    LOSS = "1% packet loss"
 
     @property
     def affects_cluster(self) -> bool:
-        return self in (Scenario.KILL, Scenario.BLACKHOLE)
+        return self not in (Scenario.FREEZE, Scenario.DRAIN)
 
 
 class Server(Enum):
-    """A nameserver and its settings. The values are the row labels."""
+    """A nameserver and its settings. The values are the labels in the report."""
 
     STEERDNS = "steerdns"
+    STEERDNS_SPREAD = "steerdns, spread_answers = 2"
     GDNSD = "gdnsd, default"
     GDNSD_TUNED = "gdnsd, tuned"
+    GDNSD_AGGRESSIVE = "gdnsd, aggressive"
 
 
 class Client(Enum):
-    """A kind of client. The values are the column titles."""
+    """A kind of client. The values are the labels in the report."""
 
-    HLS = "HLS"
-    RTMP = "RTMP viewer"
     ENCODER = "encoder"
-    BROWSER = "hls.js, DNS only"
-    STEERED_BROWSER = "hls.js, steering"
-
-
-@dataclass(frozen=True)
-class Run:
-    """One injection of a fault."""
-
-    scenario: Scenario
-    # Counts from 0 in each scenario, and determines when the resolver refreshes its cache.
-    number: int
+    STEERED_SCRIPT = "hls.js, steered, with the script"
+    STEERED_STOCK = "hls.js, steered, stock"
+    UNSTEERED_SCRIPT = "hls.js, DNS only, with the script"
+    UNSTEERED_STOCK = "hls.js, DNS only, stock"
+    FFMPEG_RTMP = "ffmpeg, RTMP"
+    FFMPEG_HLS = "ffmpeg, HLS"
+    MPV = "mpv, configured"
+    MPV_STOCK = "mpv, stock"
+    GSTREAMER = "GStreamer, configured"
+    GSTREAMER_STOCK = "GStreamer, stock"
+    VLC_RTMP = "VLC, RTMP, configured"
+    VLC = "VLC, configured"
+    VLC_STOCK = "VLC, stock"
 
 
 @dataclass(frozen=True)
 class Plan:
-    """The runs for one nameserver, and their settings."""
+    """One run and its settings."""
 
     server: Server
-    scenarios: list[Scenario]
-    runs: int
+    scenario: Scenario
+    clients: list[Client]
+    # From 0 to 1. The runs of a scenario use it to place the fault at different points in the cycles of caches, segments and probes.
+    phase: float
     rtt_ms: float
     watch_secs: float
-    # Discarded runs are repeated only within this time.
-    time_limit_secs: float
-    # If false, runs are not discarded for lag, and end as soon as the clients that can recover have done so.
+    # If false, the run is not discarded for lag.
     is_timed: bool
     steerdns: Path
     hls_js: Path
@@ -65,7 +70,7 @@ class Plan:
 
 @dataclass(frozen=True, order=True)
 class Measurement:
-    """A duration. It is a lower bound if the run ended first."""
+    """A duration. It is a lower bound if the run ended first, and infinite if the player stopped."""
 
     secs: float
     is_lower_bound: bool = False
@@ -75,15 +80,15 @@ class Measurement:
 class Result:
     """The outcome of a run. All times count from the fault."""
 
-    run: Run
+    plan: Plan
     # Why the run is invalid, if it is.
     discarded: str | None = None
+    max_lag_secs: float = 0
     # When the nameserver and the resolver stopped returning the faulty nodes.
     removed: Measurement = Measurement(0)
     expired: Measurement = Measurement(0)
-    # When a cache refresh would have been most harmful.
-    worst_refresh_secs: float = 0
     # The total time without a moving picture.
     frozen: dict[Client, Measurement] = field(default_factory=dict)
     # When the last freeze ended; 0 if there was none.
     resumed: dict[Client, Measurement] = field(default_factory=dict)
+    false_removals: int = 0

@@ -5,13 +5,15 @@ import time
 from contextlib import ExitStack
 
 from sandbox import dns
-from sandbox.topology import Host
+from sandbox.topology import Host, select_nodes
 
 from .clients import repeat
 from .model import Measurement
 
 POLL_SECS = 0.1
 SERVICES = ("play", "ingest")
+NEAREST_NODES = select_nodes("sin")
+NEAREST_ADDRESSES = frozenset(node.address for node in NEAREST_NODES)
 
 
 class AnswerObserver:
@@ -21,8 +23,8 @@ class AnswerObserver:
         self._server = server
         self._latest: dict[str, frozenset[str]] = {}
         self._last_seen: dict[str, float] = {}
-        # For each service and address, the expiry and the arrival of the answer that could be cached until the latest time.
-        self._longest_lived: dict[tuple[str, str], tuple[float, float]] = {}
+        # How often a node of the nearest cluster has disappeared from a service's answer.
+        self.removals = 0
         for service in SERVICES:
             repeat(stack, POLL_SECS, functools.partial(self._poll, service))
 
@@ -35,18 +37,11 @@ class AnswerObserver:
         last_seen = max(self._last_seen.get(node.address, start) for node in nodes)
         return Measurement(max(0, last_seen - start), self.returns_any(nodes))
 
-    def worst_refresh_secs(self, nodes: list[Host], start: float) -> float:
-        """Returns how long after `start` a cache refresh would have kept `nodes` cached until the latest time."""
-        return min(max(self._longest_lived.get((service, node.address), (start, start)) for node in nodes)[1] for service in SERVICES) - start
-
     def _poll(self, service: str) -> None:
         if answer := dns.query(self._server, service):
+            self.removals += len(self._latest.get(service, frozenset()) & (NEAREST_ADDRESSES - answer.addresses))
             self._latest[service] = answer.addresses
-            now = time.monotonic()
-            for address in answer.addresses:
-                self._last_seen[address] = now
-                key = service, address
-                self._longest_lived[key] = max(self._longest_lived.get(key, (0, 0)), (now + answer.ttl_secs, now))
+            self._last_seen.update(dict.fromkeys(answer.addresses, time.monotonic()))
 
 
 class LagObserver:

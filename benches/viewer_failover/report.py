@@ -1,20 +1,17 @@
 """Formats the results as Markdown tables."""
 
+import math
 import statistics
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from .model import Client, Measurement, Result, Scenario, Server
 
-Results = dict[Server, list[Result]]
+# The valid runs of each scenario and nameserver.
+Groups = dict[tuple[Scenario, Server], list[Result]]
 
-GOAL_CLIENTS = (Client.HLS, Client.RTMP, Client.ENCODER, Client.STEERED_BROWSER)
-# The project's goals for the median, in seconds, in the order of GOAL_CLIENTS.
-GOALS = {
-    Scenario.KILL: (1, 7, 7, 2),
-    Scenario.BLACKHOLE: (4, 9, 9, 2),
-    Scenario.FREEZE: (12, 15, 15, 8),
-    Scenario.DRAIN: (0, 3, 3, 0),
-}
+# The project's goals for the median when a cluster is killed or blackholed, in seconds.
+GOALS = {Client.STEERED_SCRIPT: 6, Client.FFMPEG_RTMP: 12, Client.FFMPEG_HLS: 12}
+SCRIPT_AND_STOCK = {"steered": (Client.STEERED_SCRIPT, Client.STEERED_STOCK), "DNS only": (Client.UNSTEERED_SCRIPT, Client.UNSTEERED_STOCK)}
 
 
 def median(values: list[Measurement]) -> Measurement:
@@ -30,71 +27,85 @@ def worst(values: list[Measurement]) -> Measurement:
 
 
 def format_secs(value: Measurement) -> str:
+    if math.isinf(value.secs):
+        return "stops"
     return f"> {int(value.secs)}" if value.is_lower_bound else f"{value.secs:.1f}"
 
 
-def describe_result(server: Server, result: Result) -> str:
+def describe_result(result: Result) -> str:
     """Returns one line about a run."""
-    label = f"{server.value}, {result.run.scenario.value}, run {result.run.number + 1}"
+    label = f"{result.plan.server.value}, {result.plan.scenario.value}, phase {result.plan.phase:.2f}"
     if result.discarded:
         return f"{label}: discarded because {result.discarded}"
+    label += f", lag {result.max_lag_secs:.2f} s"
+    if result.plan.scenario == Scenario.LOSS:
+        return f"{label}: {result.false_removals} removals of healthy nodes in {result.plan.watch_secs / 60:g} minutes"
     frozen = "; ".join(f"{client.value} {format_secs(result.frozen[client])}" for client in Client if client in result.frozen)
     return f"{label}: removed {format_secs(result.removed)}; expired {format_secs(result.expired)}; frozen: {frozen}"
 
 
-def format_report(results: Results) -> str:
-    """Returns both tables, the missed goals and the discarded runs."""
-    discarded = [f"- {describe_result(server, result)}" for server in results for result in results[server] if result.discarded]
-    sections = [
-        "Seconds of frozen picture, as median / worst. `> N` means that the run ended first.",
-        _format_table(["Scenario", "Nameserver", "Runs", *(client.value for client in Client)], _frozen_rows(results)),
-        "Where the seconds go, as medians. Removal lasts from the fault until the nameserver stops returning the nodes, and cache\n"
-        "expiry until the resolver does. A client's column is the further time until its last freeze ends; 0 if it ended earlier.",
-        _format_table(["Scenario", "Nameserver", "Removal", "Cache expiry", *(client.value for client in Client)], _phase_rows(results)),
-        "Missed goals:\n" + ("\n".join(_missed_goals(results)) or "- none") if Server.STEERDNS in results else "",
-        "Discarded runs:\n" + ("\n".join(discarded) or "- none"),
+def format_report(results: list[Result]) -> str:
+    """Returns the tables, the missed goals and the discarded runs."""
+    valid = [result for result in results if not result.discarded]
+    groups: Groups = {
+        (scenario, server): runs
+        for server in Server
+        for scenario in Scenario
+        if scenario != Scenario.LOSS and (runs := [run for run in valid if (run.plan.scenario, run.plan.server) == (scenario, server)])
+    }
+    sections = ["Seconds of frozen picture, as median / worst. `> N` means that the run ended first."]
+    for server in Server:
+        if columns := {scenario: runs for (scenario, one), runs in groups.items() if one == server}:
+            sections.append(_format_table([server.value, *(scenario.value for scenario in columns)], _frozen_rows(list(columns.values()))))
+    sections += [
+        "Where the seconds go: the median time from the fault until the nameserver and the resolver stop returning the nodes, and until\n"
+        "each client's last freeze ends.",
+        _format_table(["Scenario", "Nameserver", "Removal", "Cache expiry", "encoder", *(one.value for one in GOALS)], _timeline_rows(groups)),
+        "Seconds that the script adds to the freeze of stock hls.js in the same run. A stopped player counts as frozen throughout.",
+        _format_table(["Scenario", "Nameserver", "Player", "Minimum", "Median", "Maximum"], _paired_rows(groups)),
+        _format_list("False removals", (describe_result(run) for run in valid if run.plan.scenario == Scenario.LOSS)),
+        _format_list("Missed goals", _missed_goals(groups)),
+        _format_list("Discarded runs", (describe_result(run) for run in results if run.discarded)),
     ]
-    return "\n\n".join(section for section in sections if section)
+    return "\n\n".join(sections)
 
 
-def _group_valid_runs(results: Results) -> Iterator[tuple[Scenario, Server, list[Result]]]:
-    for scenario in Scenario:
-        for server in results:
-            if runs := [result for result in results[server] if result.run.scenario == scenario and not result.discarded]:
-                yield scenario, server, runs
+def _frozen_rows(columns: list[list[Result]]) -> Iterator[list[str]]:
+    yield ["runs", *(str(len(runs)) for runs in columns)]
+    for client in columns[0][0].plan.clients:
+        cells = [[run.frozen[client] for run in runs] for runs in columns]
+        yield [client.value, *(f"{format_secs(median(values))} / {format_secs(worst(values))}" for values in cells)]
 
 
-def _frozen_rows(results: Results) -> Iterator[list[str]]:
-    for scenario, server, runs in _group_valid_runs(results):
-        if server == Server.STEERDNS:
-            goals = dict(zip(GOAL_CLIENTS, GOALS[scenario]))
-            yield [scenario.value, "goal", "", *(str(goals.get(client, "")) for client in Client)]
-        columns = [[run.frozen[client] for run in runs if client in run.frozen] for client in Client]
-        cells = [f"{format_secs(median(values))} / {format_secs(worst(values))}" if values else "n/a" for values in columns]
-        yield [scenario.value, server.value, str(len(runs)), *cells]
-
-
-def _phase_rows(results: Results) -> Iterator[list[str]]:
-    for scenario, server, runs in _group_valid_runs(results):
-        columns = [[run.removed for run in runs], _gaps([(run.removed, run.expired) for run in runs])]
-        columns += [_gaps([(run.expired, run.resumed[client]) for run in runs if client in run.resumed]) for client in Client]
+def _timeline_rows(groups: Groups) -> Iterator[list[str]]:
+    for (scenario, server), runs in groups.items():
+        columns = [[run.removed for run in runs], [run.expired for run in runs]]
+        columns += [[run.resumed[client] for run in runs if client in run.resumed] for client in (Client.ENCODER, *GOALS)]
         yield [scenario.value, server.value, *(format_secs(median(values)) if values else "n/a" for values in columns)]
 
 
-def _gaps(pairs: list[tuple[Measurement, Measurement]]) -> list[Measurement]:
-    """Returns the time from the first event of each pair to the second, for the pairs whose first event happened."""
-    return [Measurement(max(0, second.secs - first.secs), second.is_lower_bound) for first, second in pairs if not first.is_lower_bound]
+def _paired_rows(groups: Groups) -> Iterator[list[str]]:
+    for (scenario, server), runs in groups.items():
+        for label, (script, stock) in SCRIPT_AND_STOCK.items():
+            limit = runs[0].plan.watch_secs
+            if added := [run.frozen[script].secs - min(run.frozen[stock].secs, limit) for run in runs if script in run.frozen]:
+                yield [scenario.value, server.value, label, *(f"{secs:+.1f}" for secs in (min(added), statistics.median(added), max(added)))]
 
 
-def _missed_goals(results: Results) -> Iterator[str]:
-    for scenario, _, runs in _group_valid_runs({Server.STEERDNS: results[Server.STEERDNS]}):
-        for client, goal_secs in zip(GOAL_CLIENTS, GOALS[scenario]):
-            frozen = median([run.frozen[client] for run in runs])
-            if frozen.is_lower_bound or round(frozen.secs, 1) > goal_secs:
-                yield f"- {scenario.value}, {client.value}: {format_secs(frozen)} s instead of {goal_secs} s"
+def _missed_goals(groups: Groups) -> Iterator[str]:
+    for scenario in (Scenario.KILL, Scenario.BLACKHOLE):
+        if runs := groups.get((scenario, Server.STEERDNS)):
+            for client, goal_secs in GOALS.items():
+                frozen = median([run.frozen[client] for run in runs])
+                if frozen.is_lower_bound or round(frozen.secs, 1) > goal_secs:
+                    yield f"{scenario.value}, {client.value}: {format_secs(frozen)} s instead of {goal_secs} s"
 
 
-def _format_table(titles: list[str], rows: Iterator[list[str]]) -> str:
+def _format_list(title: str, items: Iterable[str]) -> str:
+    return f"{title}:\n" + ("\n".join(f"- {item}" for item in items) or "- none")
+
+
+def _format_table(titles: list[str], rows: Iterable[list[str]]) -> str:
     table = [titles, ["---"] * len(titles), *rows]
     widths = [max(map(len, column)) for column in zip(*table)]
     return "\n".join("| " + " | ".join(cell.ljust(width) for cell, width in zip(row, widths)) + " |" for row in table)

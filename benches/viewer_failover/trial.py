@@ -1,162 +1,223 @@
-"""Performs one run: starts the clients, injects the fault, and measures how long each picture freezes."""
+"""Performs one run in its own namespaces. It reads a pickled `Plan` and writes a pickled `Result`."""
 
-import threading
+import functools
+import json
+import math
+import pickle
+import sys
 import time
 from contextlib import ExitStack
-from pathlib import Path
 
+from sandbox import dns
 from sandbox.deployment import START_TIMEOUT_SECS, Deployment
-from sandbox.processes import SandboxError, wait_until
-from sandbox.topology import CLIENT, NAMESERVER, NODES, RESOLVER, ZONE, Host, select_nodes
+from sandbox.processes import SandboxError, run, wait_until
+from sandbox.topology import CLIENT, NAMESERVER, NODES, RESOLVER, ZONE, Host
 
 from . import clients
-from .browser import Browser, Page
-from .model import Client, Measurement, Plan, Result, Run, Scenario, Server
-from .nameservers import Nameserver, start_nameserver
-from .observers import AnswerObserver, LagObserver
+from .browser import PAGE_QUERIES, Browser, Page
+from .model import Client, Measurement, Plan, Result, Scenario, Server
+from .nameservers import start_nameserver
+from .observers import NEAREST_NODES, AnswerObserver, LagObserver
 from .playback import Playback
 
-NEAREST_NODES = select_nodes("sin")
+STEERED = (Client.STEERED_SCRIPT, Client.STEERED_STOCK)
+UNSTEERED = (Client.UNSTEERED_SCRIPT, Client.UNSTEERED_STOCK)
 # A run is discarded if the machine stood still for longer.
 MAX_LAG_SECS = 0.5
-# Successive runs delay the fault by one more step, to vary its position in the 2 s cycles of segments and probes.
-# For a frozen node, the steps also cover the 10 s for which an edge keeps an HTTP connection open.
-LEAD_STEP_SECS, FREEZE_LEAD_STEP_SECS, LEAD_STEPS = 0.4, 2.4, 5
-# Each attempt to open the page on a given node of two succeeds half of the time.
-MAX_PAGE_ATTEMPTS = 20
-# A client has recovered if it has played for STEADY_SECS, and the fault is so old that every buffer would have run out.
+# If an answer has one victim and one other node, an attempt to open two pages on the victim succeeds a quarter of the time.
+MAX_PAGE_ATTEMPTS = 30
+# In Chromium 156, about one in thirty new MediaSources never opens.
+PAGE_START_SECS = 30
+CHROMIUM_CACHE_SECS = 60
+# The time for the other clients to start, and for steering to move its players to a node.
+WARM_UP_SECS = 20
+# The time in which every client must have played before the fault.
 STEADY_SECS = 2
-BUFFERED_SECS = 10
+# A player has recovered if it has played for longer than it could from its buffer, or by repeating the last segments.
+RECOVERED_SECS = 12
 
 
-def wait_for_steering(page: Page) -> None:
-    """Waits until the player has left the playlist's own pathway, like anyone who has watched for a while."""
-    if not wait_until(lambda: page.hostname not in (None, f"play.{ZONE}"), START_TIMEOUT_SECS):
-        raise SandboxError("Content Steering did not move the player to a node")
+def sleep_until(moment: float) -> None:
+    time.sleep(max(0, moment - time.monotonic()))
 
 
 class Trial:
-    """One run, with new nodes, a new nameserver and new clients."""
+    """One run, with a new deployment, a new nameserver and new clients."""
 
-    def __init__(self, plan: Plan, run: Run, deployment: Deployment, browser: Browser, directory: Path) -> None:
+    def __init__(self, plan: Plan, stack: ExitStack) -> None:
         self._plan = plan
-        self._run = run
-        self._deployment = deployment
-        self._browser = browser
-        self._directory = directory
+        self._stack = stack
+        self._deployment = Deployment(plan.directory, plan.hls_js, plan.rtt_ms)
+        self._deployment.repair()
+        self._steerdns = start_nameserver(stack, self._deployment.network, plan)
+        self._victims = NEAREST_NODES if plan.scenario.affects_cluster else [self._find_steered_node()]
+        answered = NODES if plan.server == Server.STEERDNS_SPREAD else NEAREST_NODES
+        self._other_nodes = [node for node in answered if node not in self._victims]
+        self._client_stacks = {client: stack.enter_context(ExitStack()) for client in plan.clients}
         self._playbacks: dict[Client, Playback] = {}
         self._pages: list[Page] = []
 
-    def measure(self, refresh_secs: float) -> Result:
-        """Performs the run. The resolver refreshes its cache `refresh_secs` after the fault, or before it if that is negative."""
-        deployment = self._deployment
-        with ExitStack() as stack:
-            for node in NODES:
-                stack.callback(deployment.kill, node)
-                stack.callback(deployment.network.stop_refusing, node)
-            deployment.repair()
-            nameserver = start_nameserver(stack, deployment.network, self._plan, self._run.scenario, self._directory)
-            deployment.flush_resolver()
-            victims = self._start_clients(stack)
-            served, cached, lag = AnswerObserver(stack, NAMESERVER), AnswerObserver(stack, RESOLVER), LagObserver(stack)
+    def count_false_removals(self) -> Result:
+        """Counts how often the nameserver removes a healthy node because of packet loss."""
+        self._deployment.network.lose_tcp_packets(percent=1)
+        served, lag = AnswerObserver(self._stack, NAMESERVER), LagObserver(self._stack)
+        time.sleep(self._plan.watch_secs)
+        return Result(self._plan, max_lag_secs=lag.max_lag_secs, false_removals=served.removals)
 
-            step_secs = FREEZE_LEAD_STEP_SECS if self._run.scenario == Scenario.FREEZE else LEAD_STEP_SECS
-            lead_secs = max(STEADY_SECS + step_secs * (self._run.number % LEAD_STEPS), -refresh_secs)
-            refresh = threading.Timer(lead_secs + refresh_secs, deployment.flush_resolver)
-            stack.callback(refresh.cancel)
-            refresh.start()
-            time.sleep(lead_secs)
-            if problem := self._find_problem_before_fault(victims, served):
-                return Result(self._run, problem)
-
+    def measure_freezes(self) -> Result:
+        """Starts the clients, injects the fault, and measures how long each picture freezes."""
+        result = Result(self._plan)
+        self._start_clients()
+        with ExitStack() as observers:
+            served, cached, lag = AnswerObserver(observers, NAMESERVER), AnswerObserver(observers, RESOLVER), LagObserver(observers)
+            wait_until(self._is_steady_at_resolver_phase, START_TIMEOUT_SECS)
+            self._require_steady_state(served)
+            self._accept_clients_everywhere()
             start = time.monotonic()
-            self._inject_fault(nameserver, victims)
-            self._watch(victims, cached)
-            result = Result(self._run, None, served.time_to_removal(victims, start), cached.time_to_removal(victims, start))
-            result.worst_refresh_secs = served.worst_refresh_secs(victims, start)
-            for client, playback in self._playbacks.items():
-                freezes, is_frozen = playback.freezes_since(start), not playback.is_playing()
-                result.frozen[client] = Measurement(sum(end - begin for begin, end in freezes), is_frozen)
-                result.resumed[client] = Measurement(freezes[-1][1] - start if freezes else 0, is_frozen)
-            if self._plan.is_timed and lag.max_lag_secs > MAX_LAG_SECS:
-                result.discarded = f"the machine lagged by {lag.max_lag_secs:.1f} s"
-            return result
+            self._inject_fault()
+            deadline = time.monotonic() + self._plan.watch_secs
+            encoder = self._playbacks[Client.ENCODER]
+            wait_until(lambda: not cached.returns_any(self._victims), self._plan.watch_secs)
+            settled_at = time.monotonic()
+            while self._playbacks and time.monotonic() < deadline:
+                time.sleep(0.5)
+                since = time.monotonic() - RECOVERED_SECS
+                if since > settled_at and not encoder.freezes_since(since):
+                    for client in [client for client in self._playbacks if self._is_finished(client, since)]:
+                        self._finish_client(client, start, result)
+                    # Lag no longer matters much to the clients that are still frozen.
+                    observers.close()
+            for client in list(self._playbacks):
+                self._finish_client(client, start, result)
+        result.removed, result.expired = served.time_to_removal(self._victims, start), cached.time_to_removal(self._victims, start)
+        result.max_lag_secs = lag.max_lag_secs
+        if self._plan.is_timed and lag.max_lag_secs > MAX_LAG_SECS:
+            result.discarded = f"the machine lagged by {lag.max_lag_secs:.1f} s"
+        return result
 
-    def _start_clients(self, stack: ExitStack) -> list[Host]:
-        """Starts all clients on the nodes that will fail, waits until they play, and returns those nodes."""
-        victims = NEAREST_NODES if self._run.scenario.affects_cluster else NEAREST_NODES[:1]
-        steered = self._browser.open_player(stack, "on") if self._plan.server == Server.STEERDNS else None
-        if steered and len(victims) == 1:
-            # Steering chooses this player's node. The other clients are made to join it.
-            wait_for_steering(steered)
-            victims = [node for node in NEAREST_NODES if node.address == steered.address] or victims
-        self._add_page(Client.BROWSER, self._open_unsteered_page(stack, victims))
-        for node in NEAREST_NODES:
-            if node not in victims:
-                self._deployment.network.refuse(node, CLIENT)
-        self._playbacks[Client.HLS] = clients.start_hls_player(stack)
-        self._playbacks[Client.RTMP] = clients.start_rtmp_viewer(stack, self._deployment)
-        self._playbacks[Client.ENCODER] = clients.start_encoder(stack, self._deployment, self._directory.name)
-        if steered:
-            self._add_page(Client.STEERED_BROWSER, steered)
-            wait_for_steering(steered)
-        if not wait_until(lambda: all(playback.is_playing() for playback in self._playbacks.values()), START_TIMEOUT_SECS):
-            raise SandboxError(f"clients did not start: {self._list_frozen_since(time.monotonic() - 1)}")
-        return victims
+    @functools.cached_property
+    def _browser(self) -> Browser:
+        return Browser(self._plan.directory)
 
-    def _open_unsteered_page(self, stack: ExitStack, victims: list[Host]) -> Page:
-        """Opens the page until it loads from a victim, because Chromium keeps preferring the first address of its cached answer."""
+    def _find_steered_node(self) -> Host:
+        manifest = json.loads(run(["curl", "-sSk", "--noproxy", "*", f"https://dns.{ZONE}/steering/play.{ZONE}"]))
+        return next(node for pathway in manifest["PATHWAY-PRIORITY"] for node in NEAREST_NODES if pathway.startswith(node.name))
+
+    def _start_clients(self) -> None:
+        """Starts all clients on the nodes that will fail, and waits until they play."""
+        deployment, wanted = self._deployment, self._plan.clients
+        self._refuse_clients_elsewhere()
+        self._stack.callback(deployment.start_encoder(clients.STREAM).kill)
+        deployment.wait_for_stream(clients.STREAM)
+        self._accept_clients_everywhere()
+        self._open_pages(UNSTEERED)
+        self._refuse_clients_elsewhere()
+        # The fault then finds Chromium's DNS cache at a different age in each run.
+        ready_at = time.monotonic() + WARM_UP_SECS + self._plan.phase * CHROMIUM_CACHE_SECS if self._pages else 0
+        sleep_until(ready_at - WARM_UP_SECS)
+        steered = self._open_pages(STEERED)
+        self._playbacks[Client.ENCODER] = clients.observe_encoder(self._stack, deployment)
+        for client in wanted:
+            if client != Client.ENCODER and client not in PAGE_QUERIES:
+                self._playbacks[client] = clients.start_player(self._client_stacks[client], deployment, client)
+        if not wait_until(lambda: all(page.hostname != f"play.{ZONE}" for page in steered), START_TIMEOUT_SECS):
+            raise SandboxError("Content Steering did not move the player to a node")
+        if not wait_until(lambda: not self._list_frozen_since(time.monotonic() - STEADY_SECS), START_TIMEOUT_SECS):
+            raise SandboxError(f"clients did not start: {self._list_frozen_since(time.monotonic() - STEADY_SECS)}")
+        sleep_until(ready_at)
+
+    def _open_pages(self, pair: tuple[Client, Client]) -> list[Page]:
+        """Opens the planned pages at the same moment, so that their caches and connections have the same age.
+
+        Retries until they play from a victim, because Chromium keeps preferring the first address of its cached answer.
+        """
         for _ in range(MAX_PAGE_ATTEMPTS):
             with ExitStack() as attempt:
-                page = self._browser.open_player(attempt, "off")
-                if page.wait_for_address() in [node.address for node in victims]:
-                    stack.push(attempt.pop_all())
-                    return page
-        raise SandboxError("the browser never connected to the faulty nodes")
+                stacks = {client: attempt.enter_context(ExitStack()) for client in pair if client in self._plan.clients}
+                pages = {client: self._browser.open_player(stack, client) for client, stack in stacks.items()}
+                if all(map(self._starts_on_victim, pages.values())):
+                    for client, page in pages.items():
+                        self._client_stacks[client].push(stacks[client].pop_all())
+                        self._playbacks[client] = page.playback
+                    self._pages += pages.values()
+                    return list(pages.values())
+        raise SandboxError("the browser never played from the faulty nodes")
 
-    def _add_page(self, client: Client, page: Page) -> None:
-        self._pages.append(page)
-        self._playbacks[client] = page.playback
+    def _starts_on_victim(self, page: Page) -> bool:
+        wait_until(lambda: page.address, START_TIMEOUT_SECS)
+        return self._is_on_victim(page) and wait_until(page.playback.is_playing, PAGE_START_SECS)
 
-    def _find_problem_before_fault(self, victims: list[Host], served: AnswerObserver) -> str | None:
-        if not all(served.returns_any([node]) for node in victims):
-            return "a healthy node was out of rotation before the fault"
-        rtmp_clients = sum(self._deployment.network.count_client_connections(node, 1935) for node in victims)
-        if rtmp_clients < 2 or any(page.address not in [node.address for node in victims] for page in self._pages):
-            return "a client was not connected to the faulty nodes"
+    def _is_on_victim(self, page: Page) -> bool:
+        return any(page.address == node.address for node in self._victims)
+
+    def _refuse_clients_elsewhere(self) -> None:
+        for node in self._other_nodes:
+            self._deployment.network.refuse(node, CLIENT)
+
+    def _accept_clients_everywhere(self) -> None:
+        for node in self._other_nodes:
+            self._deployment.network.stop_refusing(node)
+
+    def _is_steady_at_resolver_phase(self) -> bool:
+        """Makes the resolver refresh its answers, waits for the plan's share of their lifetime, and returns whether all clients play."""
+        time.sleep(STEADY_SECS)
+        answer = dns.query(NAMESERVER, "play")
+        self._deployment.flush_resolver()
+        # Unbound counts whole seconds, so it keeps an answer for up to a second longer than the TTL.
+        time.sleep(self._plan.phase * (answer.ttl_secs + 1 if answer else 0))
+        return not self._list_frozen_since(time.monotonic() - STEADY_SECS)
+
+    def _require_steady_state(self, served: AnswerObserver) -> None:
+        expected = any if self._plan.server == Server.STEERDNS_SPREAD else all
+        if not expected(served.returns_any([node]) for node in self._victims):
+            raise SandboxError("a healthy node was out of rotation before the fault")
+        rtmp_clients = sum(self._deployment.network.count_client_connections(node, 1935) for node in self._victims)
+        if rtmp_clients < 2 or not all(map(self._is_on_victim, self._pages)):
+            raise SandboxError("a client was not connected to the faulty nodes")
         if self._plan.is_timed and (frozen := self._list_frozen_since(time.monotonic() - STEADY_SECS)):
-            return f"clients froze before the fault: {frozen}"
-        return None
+            raise SandboxError(f"clients froze before the fault: {frozen}")
 
-    def _inject_fault(self, nameserver: Nameserver, victims: list[Host]) -> None:
-        deployment = self._deployment
-        for node in NEAREST_NODES:
-            if node not in victims:
-                deployment.network.stop_refusing(node)
-        for node in victims:
-            match self._run.scenario:
-                case Scenario.KILL:
-                    deployment.kill(node)
-                case Scenario.BLACKHOLE:
-                    deployment.blackhole(node)
-                case Scenario.FREEZE:
-                    deployment.freeze(node)
-                case Scenario.DRAIN:
-                    nameserver.drain(node)
-                    deployment.kill(node)
+    def _inject_fault(self) -> None:
+        deployment, scenario = self._deployment, self._plan.scenario
+        if scenario in (Scenario.DRAIN, Scenario.DRAIN_CLUSTER):
+            assert self._steerdns
+            target = self._victims[0].site if scenario.affects_cluster else self._victims[0].name
+            run(self._steerdns.command("drain", target, "--reason", "benchmark", "--wait", "--timeout", "3m"))
+        fault = {Scenario.BLACKHOLE: deployment.blackhole, Scenario.FREEZE: deployment.freeze}.get(scenario, deployment.kill)
+        for node in self._victims:
+            fault(node)
 
-    def _watch(self, victims: list[Host], cached: AnswerObserver) -> None:
-        """Waits until the clients have recovered and cannot return to the faulty nodes, or until the time is up."""
-        start = time.monotonic()
-        # Chromium caches an answer for a minute, so an untimed run does not wait for the browser without steering.
-        awaited = [playback for client, playback in self._playbacks.items() if self._plan.is_timed or client != Client.BROWSER]
+    def _is_finished(self, client: Client, since: float) -> bool:
+        playback = self._playbacks[client]
+        return playback.has_stopped or not playback.freezes_since(since)
 
-        def have_recovered() -> bool:
-            now = time.monotonic()
-            is_steady = not any(playback.freezes_since(now - STEADY_SECS) for playback in awaited)
-            return is_steady and now > start + BUFFERED_SECS and not cached.returns_any(victims)
-
-        wait_until(have_recovered, self._plan.watch_secs)
+    def _finish_client(self, client: Client, start: float, result: Result) -> None:
+        """Records the client's freezes, and stops it to save CPU time."""
+        playback = self._playbacks.pop(client)
+        freezes, is_frozen = playback.freezes_since(start), not playback.is_playing()
+        frozen_secs = math.inf if playback.has_stopped else sum(end - begin for begin, end in freezes)
+        result.frozen[client] = Measurement(frozen_secs, is_frozen)
+        result.resumed[client] = Measurement(freezes[-1][1] - start if freezes else 0, is_frozen)
+        with (self._plan.directory / "freezes.log").open("a") as log:
+            print(f"{client.value}, after {start:.2f}:", *(f"{begin - start:.1f} to {end - start:.1f};" for begin, end in freezes), file=log)
+        self._client_stacks[client].close()
 
     def _list_frozen_since(self, start: float) -> str:
         return "; ".join(client.value for client, playback in self._playbacks.items() if playback.freezes_since(start))
+
+
+def perform(plan: Plan) -> Result:
+    """Performs the run, and discards it if its setup fails."""
+    try:
+        with ExitStack() as stack:
+            trial = Trial(plan, stack)
+            return trial.count_false_removals() if plan.scenario == Scenario.LOSS else trial.measure_freezes()
+    except SandboxError as error:
+        return Result(plan, str(error))
+
+
+if __name__ == "__main__":
+    try:
+        pickle.dump(perform(pickle.load(sys.stdin.buffer)), sys.stdout.buffer)
+    except KeyboardInterrupt:
+        sys.exit(130)

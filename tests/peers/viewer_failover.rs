@@ -23,7 +23,7 @@ fn can_run_deployment() -> bool {
         "/usr/share/nginx/modules/ngx_rtmp_module.so",
         "/usr/sbin/unbound",
         "/usr/bin/ffmpeg",
-        "/usr/bin/chromium",
+        "/usr/bin/chromium-headless-shell",
         "/bin/nc.openbsd",
         "/usr/bin/openssl",
         "/usr/bin/curl",

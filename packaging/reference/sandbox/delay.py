@@ -10,7 +10,7 @@ from collections import deque
 
 # From linux/if_tun.h.
 TUNSETIFF, IFF_TUN, IFF_NO_PI = 0x400454CA, 0x0001, 0x1000
-MAX_PACKET_BYTES = 2048
+MAX_PACKET_BYTES = 65535
 # Further packets are dropped, as in a router's queue.
 MAX_QUEUED_PACKETS = 10_000
 

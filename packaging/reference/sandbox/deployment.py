@@ -12,7 +12,11 @@ from .topology import NODES, ORIGIN, RESOLVER, Host
 
 # Generous, because a busy machine must not fail to start.
 START_TIMEOUT_SECS = 60
-CLIP_SECS = 10
+CLIP_SECS = 8
+# Silence that lasts exactly as long as a clip: 250 AAC frames, including the one that the AAC encoder adds.
+SILENCE = f"-f lavfi -i anullsrc=r=32000:cl=mono,atrim=end_sample={249 * 1024}"
+# The start of an H.264 filler unit, and of an access unit delimiter with the same payload.
+FILLER, DELIMITER = b"\x0c" + b"\xff" * 8, b"\x09" + b"\xff" * 8
 # A player starts three segments behind the live edge.
 STARTUP_SEGMENTS = 3
 
@@ -29,9 +33,11 @@ class Deployment:
         monitor = self.network.on(ORIGIN, REFERENCE / "origin/monitor.sh", self._encode_clip("monitor.flv", "-b:v 30k"))
         Daemon(monitor, directory / "monitor.log")
         # Padded to a realistic bitrate, because an encoder notices a silent server only when its send buffer is full.
-        camera = self._encode_clip("camera.flv", "-b:v 2500k -minrate 2500k -maxrate 2500k -bufsize 500k -nal-hrd cbr")
+        camera = self._encode_clip("camera.flv", "-b:v 2500k -minrate 2500k -maxrate 2500k -bufsize 500k -nal-hrd cbr -qmin 35", SILENCE)
+        # nginx-rtmp omits delimiters from HLS segments, so HLS players spend no CPU time on the padding.
+        camera.write_bytes(camera.read_bytes().replace(FILLER, DELIMITER))
         self._camera = directory / "camera.ffconcat"
-        self._camera.write_text("ffconcat version 1.0\n" + f"file {camera.name}\n" * (3600 // CLIP_SECS * 24))
+        self._camera.write_text("ffconcat version 1.0\n" + f"file {camera.name}\nduration {CLIP_SECS}\n" * (3600 // CLIP_SECS * 24))
         resolver = self.network.on(RESOLVER, "unbound", "-d", "-c", REFERENCE / "sandbox/unbound.conf")
         self._daemons[RESOLVER] = Daemon(resolver, directory / "resolver.log")
         self.wait_for_stream("monitor")
@@ -78,9 +84,9 @@ class Deployment:
         """Plays a stream on the client host, and writes it to a pipe in the given ffmpeg format."""
         return Daemon([REFERENCE / "clients/play.sh", stream, container], self.directory / "viewer.log", subprocess.PIPE)
 
-    def _encode_clip(self, name: str, rate_options: str) -> Path:
-        source = f"-f lavfi -i testsrc=size=160x90:rate=10 -t {CLIP_SECS}"
-        codec = "-pix_fmt yuv420p -c:v libx264 -profile:v baseline -preset ultrafast -g 10"
+    def _encode_clip(self, name: str, rate_options: str, audio_input: str = "") -> Path:
+        source = f"-f lavfi -i testsrc=size=160x90:rate=10:duration={CLIP_SECS} {audio_input}"
+        codec = "-pix_fmt yuv420p -c:v libx264 -profile:v baseline -preset ultrafast -g 10 -c:a aac"
         run(["ffmpeg", "-v", "error", *f"{source} {codec} {rate_options}".split(), self.directory / name])
         return self.directory / name
 

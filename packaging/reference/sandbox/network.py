@@ -12,6 +12,8 @@ ROUTER = Host("router", "198.18.0.1", "")
 DELAY_DEVICE = "delay"
 # The router's routing table for packets that must be delayed.
 DELAY_TABLE = 100
+# Jumbo frames between servers save CPU time in `delay.py`. The client's MTU affects the size of the encoder's send buffer.
+SERVER_MTU, CLIENT_MTU = 9000, 1500
 
 
 def isolate(command: Command) -> list[str | Path]:
@@ -56,6 +58,10 @@ class Network:
         rules = f"ip saddr {host.address} ip daddr {other} drop; ip saddr {other} ip daddr {host.address} drop"
         self._filter(ROUTER, "forward", rules)
 
+    def lose_tcp_packets(self, percent: int) -> None:
+        """Drops a random share of all TCP packets, in each direction."""
+        self._filter(ROUTER, "forward", f'iifname "to-*" meta l4proto tcp numgen random mod 100 < {percent} drop')
+
     def refuse(self, host: Host, peer: Host) -> None:
         """Makes `host` refuse TCP connections from `peer`."""
         self._filter(host, "input", f"ip saddr {peer.address} meta l4proto tcp reject with tcp reset")
@@ -82,8 +88,9 @@ class Network:
         run(self.on(host, "nft", "-f", "-"), f"table ip faults {{ chain faults {{ type filter hook {hook} priority 0; {rules}; }}; }}")
 
     def _connect(self, host: Host) -> None:
-        link = f"to-{host.name}"
-        self._ip(ROUTER, f"link add name {link} up type veth peer name eth0 netns ./{host.name}", f"route add {host.address} dev {link}")
+        link, mtu = f"to-{host.name}", CLIENT_MTU if host == CLIENT else SERVER_MTU
+        veth = f"link add name {link} mtu {mtu} up type veth peer name eth0 mtu {mtu} netns ./{host.name}"
+        self._ip(ROUTER, veth, f"route add {host.address} dev {link}")
         default_route = f"route add default via {ROUTER.address} dev eth0 onlink"
         self._ip(host, "link set lo up", "link set eth0 up", f"address add {host.address}/32 dev eth0", default_route)
 
@@ -100,4 +107,5 @@ class Network:
             raise SandboxError(f"cannot delay packets:\n{log.read_text()}")
         pairs = [(source, target) for source in HOSTS for target in HOSTS if source.site != target.site]
         rules = [f"rule add iif to-{source.name} to {target.address} table {DELAY_TABLE}" for source, target in pairs]
-        self._ip(ROUTER, f"link set {DELAY_DEVICE} up txqueuelen 10000", f"route add default dev {DELAY_DEVICE} table {DELAY_TABLE}", *rules)
+        link = f"link set {DELAY_DEVICE} mtu {SERVER_MTU} up txqueuelen 10000"
+        self._ip(ROUTER, link, f"route add default dev {DELAY_DEVICE} table {DELAY_TABLE}", *rules)
