@@ -14,6 +14,7 @@
 //! dynamic           keys and clusters of dynamic zones; clusters whose nodes come from dynamic updates
 //! discovery         clusters whose nodes come from an inventory, and the services that use them
 //! coverage          whether each service's policy has clusters, addresses and checks
+//! derived_timing    the timing of health checks that omit it, from the TTLs of their services
 //! detection_time    whether failures are detected within one TTL
 //! detection_hint    health check settings that would detect them in time
 //! probes            check names in a node's `probe`; one probe port shared by several services
@@ -58,6 +59,7 @@ mod acme;
 mod check_secrets;
 mod checks;
 mod coverage;
+mod derived_timing;
 mod detection_hint;
 mod detection_time;
 mod discovery;
@@ -131,11 +133,12 @@ pub(crate) fn validate_config(
     let key_index = ids::KeyIndex::new(&config.clusters);
     let mut inventory = build_inventory(&config.clusters, &key_index, diagnostics);
     discovery::complete_inventories(&config, &mut inventory, diagnostics);
-    let checks = checks::resolve_checks(&config, &key_index, diagnostics);
+    let mut checks = checks::resolve_checks(&config, &key_index, diagnostics);
     let balance = resolve_balance_config(&config.clusters, diagnostics);
     let policies = policies::PolicyTable::resolve(&config, &key_index, diagnostics);
     let services = services::resolve_services(&config, &key_index, &policies, diagnostics);
     coverage::check_coverage(&config, &key_index, &inventory, &policies, &services, diagnostics);
+    derived_timing::derive_check_timing(&config, &inventory, &mut checks, &policies, &services);
     detection_time::check_detection_times(&config, &inventory, &checks, &policies, &services, diagnostics);
     probes::check_probe_overrides(
         &config,
@@ -281,6 +284,7 @@ fn build_server_settings(
 ) -> input::AuthoritySettings {
     let rrl = &server.rrl;
     input::AuthoritySettings {
+        edition: server.edition,
         nsid: server.nsid.as_deref().unwrap_or_default().as_bytes().into(),
         version: VERSION.into(),
         commit: None,
@@ -404,6 +408,7 @@ mod tests {
     use crate::diagnostic::render;
     use crate::server;
     use crate::zone_config;
+    use steerdns_core::base::edition::Edition;
     use steerdns_core::steering::rules::RuleOrder;
     use steerdns_core::steering::service::{AllDownAction, Service};
 
@@ -430,14 +435,22 @@ mod tests {
         let source = |path: &str, text: &str| Arc::new(SourceFile { path: path.into(), text: text.into() });
         let mut diagnostics = Vec::new();
         let origin = Name::parse("example.com.", None).unwrap();
-        let zone =
-            zone_config::parse_zone_config(&source("example.com.toml", zone), &origin, &mut diagnostics);
+        let zone = zone_config::parse_zone_config(
+            &source("example.com.toml", zone),
+            &origin,
+            Edition::V1,
+            &mut diagnostics,
+        );
         let config = ParsedConfig {
             server: server::parse_server_config(
                 &source("steerdns.toml", "listen = [\"[::1]:0\"]"),
                 &mut diagnostics,
             ),
-            clusters: clusters::parse_clusters_config(&source("clusters.toml", CLUSTERS), &mut diagnostics),
+            clusters: clusters::parse_clusters_config(
+                &source("clusters.toml", CLUSTERS),
+                Edition::V1,
+                &mut diagnostics,
+            ),
             zones: vec![RawZone {
                 origin,
                 records: Vec::new(),
