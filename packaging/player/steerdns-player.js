@@ -296,6 +296,17 @@
       schedule(switchPathway, (priority ?? player.pathways).every((pathway) => penalties.has(pathway)) ? RETRY_MS : 0);
     };
 
+    /** @type {(playlist: import("hls.js").LevelDetails, previous: import("hls.js").LevelDetails) => boolean} */
+    const hasLostTimeline = (playlist, previous) => {
+      if (playlist.url !== previous.url || playlist.endSN <= previous.endSN) return false;
+      // After a long outage, the packager may number its segments from the start again.
+      const hasRestarted = playlist.endSN < highestStartSN;
+      // A discontinuity may have passed through the playlist while it was unreachable. With a second pathway, the manifest's host may
+      // still be down.
+      const hasSkipped = playlist.startSN > previous.endSN && !playlist.m3u8.includes("#EXT-X-DISCONTINUITY-SEQUENCE");
+      return hasRestarted || (hasSkipped && player.pathways.length <= 1);
+    };
+
     /** @type {Partial<import("hls.js").HlsListeners>} */
     const listeners = {
       [Events.MANIFEST_LOADED]: (_, { contentSteering }) => {
@@ -314,15 +325,12 @@
       },
       [Events.LEVEL_LOADING]: () => void (hasStarted = true),
       [Events.LEVEL_UPDATED]: (_, { details, level }) => {
+        // Renditions may number their segments independently.
+        if (level !== previousLevel) [previousPlaylist, previousLevel, highestStartSN] = [undefined, level, 0];
         if (details.live && previousPlaylist) {
           continueTimeline(details, previousPlaylist);
-          // After a long outage, the packager may number its segments from the start again. A stale playlist would not advance.
-          const isAdvancing = details.url === previousPlaylist.url && details.endSN > previousPlaylist.endSN;
-          if (isAdvancing && details.endSN < highestStartSN) schedule(reloadAndResume);
+          if (hasLostTimeline(details, previousPlaylist)) schedule(reloadAndResume);
         }
-        // Renditions may number their segments independently.
-        if (level !== previousLevel) highestStartSN = 0;
-        previousLevel = level;
         highestStartSN = Math.max(highestStartSN, details.startSN);
         previousPlaylist = details;
       },

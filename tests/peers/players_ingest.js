@@ -29,7 +29,7 @@ class Stream {
   }
 
   playlist() {
-    const first = this.segments.length - WINDOW_SEGMENTS;
+    const first = Math.max(0, this.segments.length - WINDOW_SEGMENTS);
     const entries = this.segments.slice(first).map((index, offset) => `${index === 0 ? "#EXT-X-DISCONTINUITY\n" : ""}#EXTINF:2.0,\n${first + offset}.ts\n`);
     return `#EXTM3U\n#EXT-X-VERSION:3\n#EXT-X-MEDIA-SEQUENCE:${first}\n#EXT-X-TARGETDURATION:2\n${entries.join("")}`;
   }
@@ -68,16 +68,24 @@ async function failOver(browser, name, token, preferred) {
   stream.disconnect();
   manifestLoads = 0;
   await waitUntil(`${name} tries another cluster`, () => cluster !== preferred);
-  // The player must see that the stream has stopped there too.
-  await page.waitForResponse(/720p\.m3u8/);
-  await page.waitForResponse(/720p\.m3u8/);
+  // The player must see that the stream has stopped there too. The first responses may be for requests that it has canceled.
+  for (let count = 0; count < 4; count++) await page.waitForResponse(/720p\.m3u8/);
   const gapStart = await page.evaluate(endOf, "buffered");
   stream.connect(1);
   await waitUntil(`${name} resumes`, async () => (await page.evaluate(endOf, "played")) > gapStart + 3);
   assert.equal(manifestLoads, 0, `${name} had to reload the stream`);
   await waitUntil(`${name} returns to ${preferred}`, () => cluster === preferred);
-  assert.deepEqual(errors, []);
   console.log(`${name} resumed without a reload, and returned to ${preferred}`);
+
+  if (name === "hls.js") {
+    // After a longer outage, nginx-rtmp numbers its segments from zero.
+    stream.disconnect();
+    stream.segments = [];
+    stream.connect(1);
+    await waitUntil(`${name} reloads the restarted stream`, () => manifestLoads > 0);
+    await waitUntil(`${name} plays the restarted stream`, async () => (await isMediaSourceUnopened(page)) || (await playbackTime(page)) > 0);
+  }
+  assert.deepEqual(errors, []);
 }
 
 async function main() {
