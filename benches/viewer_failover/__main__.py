@@ -1,4 +1,4 @@
-"""Measures how long real players freeze when a cluster or a node fails, with steerdns and with gdnsd. It takes about 90 minutes."""
+"""Measures how long real players freeze when a cluster or a node fails, with steerdns and with gdnsd. It takes about two hours."""
 
 import argparse
 import dataclasses
@@ -22,7 +22,7 @@ from .report import describe_result, format_report
 
 CLUSTER_FAULTS = [Scenario.KILL, Scenario.BLACKHOLE]
 FFMPEG_CLIENTS = [Client.ENCODER, Client.FFMPEG_RTMP, Client.FFMPEG_HLS]
-UNSTEERED_CLIENTS = [client for client in Client if client not in (Client.STEERED_SCRIPT, Client.STEERED_STOCK)]
+UNSTEERED_CLIENTS: list[Client] = [client for client in Client if client not in (Client.STEERED_SCRIPT, Client.STEERED_STOCK)]
 # The scenarios and the clients for each nameserver.
 MATRIX: dict[Server, tuple[list[Scenario], list[Client]]] = {
     Server.STEERDNS: (list(Scenario), list(Client)),
