@@ -33,7 +33,8 @@ MATRIX: dict[Server, tuple[list[Scenario], list[Client]]] = {
 }
 # One fault for the output of `steerdns init`, and one for the reference configuration.
 SHORT_SCENARIOS = [Scenario.BLACKHOLE, Scenario.FREEZE]
-SHORT_CLIENTS = [*FFMPEG_CLIENTS, Client.STEERED_SCRIPT]
+# The ffmpeg HLS viewer has no buffer, so it may never play steadily after a failover.
+SHORT_CLIENTS = [Client.ENCODER, Client.FFMPEG_RTMP, Client.STEERED_SCRIPT]
 LOSS_SECS = 1800
 # Attempts for each run, including the first.
 MAX_ATTEMPTS = 3
