@@ -18,10 +18,16 @@ use steerdns_core::authority::plan::Plan;
 use steerdns_core::authority::publisher::{Publisher, PublisherEvent};
 use steerdns_core::authority::snapshot::Snapshot;
 use steerdns_core::dns::wire::edns::ClientSubnet;
+use steerdns_core::dns::wire::name::Name;
 use steerdns_core::health::verdict::{FailureCause, ProbeResult, Verdict};
-use steerdns_core::steering::choose::ChoiceReason;
+use steerdns_core::steering::choose::{ChoiceReason, ClusterChoice};
 use steerdns_core::steering::client::{AddressSource, LocatedNetworks, SteeringClient};
+use steerdns_core::steering::slots::NODE_SLOTS;
+use steerdns_core::topology::cluster::{ClusterId, IpFamily};
 use steerdns_core::topology::geo::location::Prefix;
+
+/// Enough queries for rotation to reach a node with the smallest share, 1 in 13, except by a chance of 1e-9.
+const ROTATIONS: usize = 256;
 
 /// The TTL of the generated service.
 const TTL_SECS: u32 = 20;
@@ -466,29 +472,25 @@ proptest! {
         }
     }
 
-    // With all nodes up, the number of slots in which a node is listed first is within one slot of its
-    // weighted share.
+    // With all nodes up, each node is the answer in its weighted share of the node slots.
     #[test]
-    fn healthy_nodes_are_within_one_slot_of_their_share(config in arb_config(), resolver in any::<u32>()) {
-        let config = RandomConfig { answers: 1, sticky: false, ..config };
-        let sim = healthy_server(config.build_plan());
-        let mut worker = Worker::default();
-        let query = TestQuery { peer: IpAddr::V4(ipv4_from_low_bits(resolver)), ..TestQuery::new("s.x.test.", "A") };
-        let mut slots: BTreeMap<IpAddr, u32> = BTreeMap::new();
-        for _ in 0..64 {
-            let answer = query.resolve(&sim.snapshot, &mut worker, sim.now);
-            *slots.entry(answer.addresses()[0]).or_default() += 1;
-        }
-        let one = *slots.keys().next().unwrap();
-        let IpAddr::V4(one) = one else { unreachable!() };
-        let cluster = usize::from((one.octets()[3] - 1) / 16);
-        let weights = &config.clusters[cluster].2;
-        let total: u32 = weights.iter().map(|weight| u32::from(*weight)).sum();
-        for (node, weight) in weights.iter().enumerate() {
-            let address = IpAddr::from([192, 0, 2, (cluster * 16 + node + 1) as u8]);
-            let share = 64.0 * f64::from(*weight) / f64::from(total);
-            let actual = f64::from(slots.get(&address).copied().unwrap_or(0));
-            prop_assert!((actual - share).abs() < 1.0, "{}: {} slots, share {}", address, actual, share);
+    fn healthy_nodes_get_their_weighted_share(config in arb_config()) {
+        let config = RandomConfig { answers: 1, ..config };
+        let snapshot = healthy_server(config.build_plan()).snapshot;
+        let route = snapshot.plan.find_route(&Name::parse("s.x.test.", None).unwrap(), IpFamily::V4).unwrap();
+        for (cluster, (_, _, weights)) in config.clusters.iter().enumerate() {
+            let choice = ClusterChoice { cluster: ClusterId(cluster as u16), reason: ChoiceReason::First };
+            let mut slots: BTreeMap<u8, u32> = BTreeMap::new();
+            for node_slot in 0..NODE_SLOTS {
+                let answer = snapshot.addresses_for_slot(route, &choice, node_slot, AddressSource::Resolver, 0);
+                *slots.entry(answer.as_bytes()[3]).or_default() += 1;
+            }
+            let total: u32 = weights.iter().map(|weight| u32::from(*weight)).sum();
+            for (node, weight) in weights.iter().enumerate() {
+                let share = f64::from(*weight) / f64::from(total);
+                let actual = f64::from(slots[&((cluster * 16 + node + 1) as u8)]) / f64::from(NODE_SLOTS);
+                prop_assert!((actual - share).abs() < 0.025, "node {}: {} instead of {}", node, actual, share);
+            }
         }
     }
 
@@ -499,7 +501,7 @@ proptest! {
         let sim = healthy_server(config.build_plan());
         let mut worker = Worker::default();
         let mut firsts = |qtypes: &[&str]| -> Vec<IpAddr> {
-            (0..64).flat_map(|_| qtypes.iter().map(|qtype| ecs_query("s.x.test.", qtype, client)).collect::<Vec<_>>())
+            (0..ROTATIONS).flat_map(|_| qtypes.iter().map(|qtype| ecs_query("s.x.test.", qtype, client)).collect::<Vec<_>>())
                 .map(|query| query.resolve(&sim.snapshot, &mut worker, sim.now).addresses())
                 .filter_map(|addresses| addresses.first().copied().filter(IpAddr::is_ipv4))
                 .collect()
@@ -520,7 +522,7 @@ proptest! {
         sim.bring_down(&target);
         let mut worker = Worker::default();
         let mut sets = |query: &TestQuery| -> Vec<BTreeSet<IpAddr>> {
-            (0..64).map(|_| address_set(&query.resolve(&sim.snapshot, &mut worker, sim.now))).collect()
+            (0..ROTATIONS).map(|_| address_set(&query.resolve(&sim.snapshot, &mut worker, sim.now))).collect()
         };
         let by_subnet = sets(&ecs_query("s.x.test.", "A", client));
         let same = by_subnet.windows(2).all(|pair| pair[0] == pair[1]);
@@ -533,9 +535,8 @@ proptest! {
         let cluster_for = |address: &IpAddr| sim.snapshot.plan.targets.iter().find(|target| target.spec.key.address == *address).unwrap().cluster;
         let addresses: BTreeSet<IpAddr> = by_resolver.into_iter().flatten().collect();
         let Some(first) = addresses.first() else {
-            // The single node of an `only` rule is down. If it still works over IPv6, the A answer is empty.
-            let ipv6 = TestQuery { peer: client.0, ..TestQuery::new("s.x.test.", "AAAA") };
-            prop_assert!(config.all_down == "\"servfail\"" || !sets(&ipv6)[0].is_empty());
+            // The single node of an `only` rule is down.
+            prop_assert_eq!(config.all_down, "\"servfail\"");
             return Ok(());
         };
         let cluster = cluster_for(first);

@@ -110,12 +110,18 @@ fn apply_to_model(model: &mut ZoneModel, lines: &[UpdateLine]) -> &'static str {
     "NOERROR"
 }
 
+/// Returns the zone file with the negative TTL that dual-stack names impose anyway.
+fn zone_file() -> String {
+    K8S_ZONE.replace(" 3d 5m", " 3d 5")
+}
+
 /// Starts a server whose dynamic zone uses the settings at index `dnssec_mode` of [`DNSSEC_MODES`]. The
 /// configuration is loaded once for all cases.
 fn start_server(dnssec_mode: usize) -> DynamicZoneFixture {
     static PLANS: LazyLock<[Arc<Plan>; 3]> = LazyLock::new(|| {
         DNSSEC_MODES.map(|dnssec| {
             let mut files = config_files();
+            files.insert("zones/k8s.example.com.zone", &zone_file());
             files.insert(ZONE_TOML_PATH, &format!("{DYNAMIC_TOML}{dnssec}"));
             Arc::new(files.load().unwrap().plan)
         })
@@ -188,7 +194,7 @@ proptest! {
         let mut files = config_files();
         files.insert("zones/clusters.toml", &crate::support::packet_server::default_config().0[std::path::Path::new("zones/clusters.toml")]);
         files.insert(ZONE_TOML_PATH, &format!("{}[transfer]\nallow = []\n", DNSSEC_MODES[dnssec_mode]));
-        let soa = K8S_ZONE.replace(" 7 ", &format!(" {} ", from_updates.serial(zone.zone_index())));
+        let soa = zone_file().replace(" 7 ", &format!(" {} ", from_updates.serial(zone.zone_index())));
         files.insert("zones/k8s.example.com.zone", &(soa + &zone.transfer_records("ci").join("\n") + "\n"));
         let from_file = Snapshot { signing: Arc::clone(&from_updates.signing), ..Snapshot::all_up(Arc::new(files.load().unwrap().plan)) };
         for (from_updates, from_file) in query_all_names(&from_updates, &zone).into_iter().zip(query_all_names(&from_file, &zone)) {
