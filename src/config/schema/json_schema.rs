@@ -82,9 +82,17 @@ fn property_json_schema(entries: &[&KeySchema]) -> Value {
         let kinds = if entries.len() > 1 { format!("{}: ", key.kinds.join(", ")) } else { String::new() };
         format!("{kinds}{} ({})", replace_links_with_paths(key.description), key.value_type.describe())
     });
-    schema["description"] = json!(descriptions.collect::<Vec<_>>().join("\n\n"));
+    let mut descriptions: Vec<String> = descriptions.collect();
     if let [key] = entries
-        && let Some(default) = key.default_in(Edition::LATEST)
+        && let Some(latest) = key.default_in(Edition::LATEST)
+        && key.default_in(Edition::V1) != Some(latest)
+    {
+        descriptions.push(format!("In edition {}, the default is `{latest}`.", Edition::LATEST));
+    }
+    schema["description"] = json!(descriptions.join("\n\n"));
+    // Programs rely on `default` for files without `edition`.
+    if let [key] = entries
+        && let Some(default) = key.default_in(Edition::V1)
     {
         // Every default is valid both as TOML and as JSON.
         if let Ok(default) = serde_json::from_str::<Value>(&key.value_type.format_toml_value(default)) {

@@ -61,8 +61,13 @@ impl ClientFlow {
 }
 
 /// Returns the latency in ms that clients add by moving from cluster `from` to `to`, according to their
-/// preference `list`. Returns `None` unless both are healthy clusters with a known RTT.
+/// preference `list`. If an RTT is unknown, as for a CDN, the policy's costs stand in. Returns `None` if the list
+/// has no costs either, or unless both are healthy clusters in it.
 pub(super) fn added_cost_ms(list: &RankedList, from: ClientAssignment, to: ClientAssignment) -> Option<f64> {
     let (ClientAssignment::Healthy(from), ClientAssignment::Healthy(to)) = (from, to) else { return None };
-    Some(list.rtt_ms(to)? - list.rtt_ms(from)?)
+    if let (Some(from_ms), Some(to_ms)) = (list.rtt_ms(from), list.rtt_ms(to)) {
+        return Some(to_ms - from_ms);
+    }
+    let cost = |id| Some(f64::from(list.costs_ms[list.clusters.iter().position(|other| *other == id)?]));
+    list.costs_ms.iter().any(|cost| *cost > 0.0).then(|| Some(cost(to)? - cost(from)?))?
 }
