@@ -31,8 +31,10 @@ fn gdnsd_dync_becomes_external_targets() {
         IMPORT_CASES[6],
         &[
             "[cluster.cdn-a]\ntarget = \"play.cdn-a.example\"\nramp = \"0s\"\n\n",
-            "[policy.trial]\nclusters = [\"cdn-a\", \"new\"]\nshare = { cdn-a = 99, new = 1 }\n",
-            "[policy.many]\nclusters = [\"one\", \"two\"]\nshare = { one = 99.9, two = 0.1 }\n",
+            "[policy.trial]\nclusters = [\"cdn-a\", \"new\"]\n",
+            "share = { cdn-a = 99, new = 1 }\n",
+            "[policy.many]\nclusters = [\"one\", \"two\"]\n",
+            "share = { one = 99.9, two = 0.1 }\n",
         ],
     );
     assert!(!diagnostics.contains("`multi`"), "{diagnostics}");
@@ -115,7 +117,8 @@ fn route53_cnames_and_aliases_become_external_targets_with_their_own_checks() {
         &[
             "[cluster.cloudfront]\ntarget = \"d111111abcdef8.cloudfront.net\"\n",
             "target = \"live-eu.cdn-a.example\"\nplace = [50.11, 8.68]   # Frankfurt\n",
-            "clusters = [\"cdn-a\", \"cdn-b\", \"retired\"]\nshare = { cdn-a = 99.6, cdn-b = 0.4, retired = 0 }\n",
+            "clusters = [\"cdn-a\", \"cdn-b\", \"retired\"]\n",
+            "share = { cdn-a = 99.6, cdn-b = 0.4, retired = 0 }\n",
         ],
     );
     for cluster in ["cdn-a", "cdn-b"] {
