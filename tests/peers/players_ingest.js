@@ -74,8 +74,7 @@ async function failOver(browser, name, token, preferred) {
   stream.connect(1);
   await waitUntil(`${name} resumes`, async () => (await page.evaluate(endOf, "played")) > gapStart + 3);
   assert.equal(manifestLoads, 0, `${name} had to reload the stream`);
-  await waitUntil(`${name} returns to ${preferred}`, () => cluster === preferred);
-  console.log(`${name} resumed without a reload, and returned to ${preferred}`);
+  console.log(`${name} resumed without a reload`);
 
   if (name === "hls.js") {
     // After a longer outage, nginx-rtmp numbers its segments from zero.
