@@ -16,7 +16,7 @@ use steerdns_core::health::check::{CheckKind, HealthCheck};
 use steerdns_core::health::detection_bound::{SHORT_TTL_INTERVAL, SHORT_TTL_TIMEOUT};
 use steerdns_core::topology::cluster::Inventory;
 
-/// The detection times, on one nameserver, that the services of a health check call for.
+/// The detection times, on one nameserver, that the services of a health check require.
 #[derive(Clone, Copy)]
 struct DetectionLimits {
     /// The time that meets the TTL even in a fleet.

@@ -49,9 +49,9 @@ pub(crate) struct PartialFailureTracker {
     failure_bits: u32,
     /// One bit per recent regular probe, newest in bit 0: set if the probe failed with an error.
     error_bits: u32,
-    /// The same, for the last 64 probes, if the probe timed out after connecting.
+    /// One bit for each of the last 64 probes, set if it timed out after connecting.
     timeout_bits: u64,
-    /// The same, for the last 64 probes, if the probe could not connect or succeeded late.
+    /// One bit for each of the last 64 probes, set if it could not connect or succeeded late.
     delay_bits: u64,
     /// Whether two retransmissions, each about as long as a typical probe, exceed the timeout.
     is_distant: bool,

@@ -26,8 +26,8 @@ const MIN_STEP: u8 = 2;
 /// The range of the number of slots that a pool accepts while it is up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SlotBounds {
-    /// The slots that the pool already serves. It keeps them when its last steady node fails while others are
-    /// in slow start, as in a rolling restart.
+    /// The slots that the pool already serves. It keeps them if all its remaining nodes are in slow start,
+    /// as in a rolling restart.
     pub min: u8,
     /// The client limit, or all slots.
     pub max: u8,
@@ -156,7 +156,7 @@ impl PoolAdmission {
                 if !is_recent(self.changed_at) {
                     (self.limit, self.flaps) = (None, 0);
                 }
-                // There is no slow start after a fault of this server's own network, which is not a flap.
+                // A return without slow start follows a fault of this server's network, so it is not a flap.
                 self.changed_at = (pool.slots < SLOTS).then_some(now);
             }
         }

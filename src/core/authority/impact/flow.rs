@@ -61,8 +61,8 @@ impl ClientFlow {
 }
 
 /// Returns the latency in ms that clients add by moving from cluster `from` to `to`, according to their
-/// preference `list`. If an RTT is unknown, as for a CDN, the policy's costs stand in. Returns `None` if the list
-/// has no costs either, or unless both are healthy clusters in it.
+/// preference `list`. Uses the policy's costs if an RTT is unknown, as for a CDN. Returns `None` if the costs
+/// are also unknown, or if either side is not a healthy cluster in the list.
 pub(super) fn added_cost_ms(list: &RankedList, from: ClientAssignment, to: ClientAssignment) -> Option<f64> {
     let (ClientAssignment::Healthy(from), ClientAssignment::Healthy(to)) = (from, to) else { return None };
     if let (Some(from_ms), Some(to_ms)) = (list.rtt_ms(from), list.rtt_ms(to)) {
