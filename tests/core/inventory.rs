@@ -184,7 +184,7 @@ fn scaling_a_cluster_moves_no_client_of_another_cluster_and_needs_no_reload() {
     assert!(is_served_by(&sim, 1..=100) && !is_served_by(&sim, 1..=10));
 
     list_hosts(&mut sim, 1..=10);
-    assert_step(&sim, [10, 90, 0]);
+    assert_step(&sim, [10, 0, 90]);
     fail_checks(&mut sim, 11..=100);
     assert_step(&sim, [10, 0, 0]);
     assert!(is_served_by(&sim, 1..=10));
@@ -229,7 +229,7 @@ fn first_start_waits_for_the_list_and_reports_no_outage() {
 fn node_that_leaves_the_list_drains_and_is_then_removed() {
     let mut sim = start_with_ten_nodes();
     list_hosts(&mut sim, 1..=5);
-    assert_eq!(count_nodes(&sim), [5, 0, 5], "losing exactly half is an ordinary change");
+    assert_eq!(count_nodes(&sim), [5, 0, 5]);
     assert!(is_served_by(&sim, 1..=5));
     fail_checks(&mut sim, 10..=10);
     assert_eq!((count_nodes(&sim), alert_kinds(&sim)), ([5, 0, 4], vec![]));
@@ -247,6 +247,76 @@ fn listed_node_that_fails_raises_an_alert() {
     let mut sim = start_with_ten_nodes();
     fail_checks(&mut sim, 10..=10);
     assert_eq!((count_nodes(&sim), alert_kinds(&sim)), ([10, 0, 0], vec![AlertKind::NodeDown]));
+}
+
+#[test]
+fn cluster_that_fails_and_is_then_delisted_alerts_until_it_serves_again_or_is_drained() {
+    for is_replaced in [true, false] {
+        let mut sim = start_with_ten_nodes();
+        fail_checks(&mut sim, 1..=10);
+        list_hosts(&mut sim, 1..=4);
+        list_entries(&mut sim, &[]);
+        assert!(alert_kinds(&sim).contains(&AlertKind::ClusterDown));
+        let mut sim = sim.restart_after(SECOND);
+        sim.advance(SECOND);
+        assert!(alert_kinds(&sim).contains(&AlertKind::ClusterDown));
+        if is_replaced {
+            list_hosts(&mut sim, 11..=11);
+            assert!(alert_kinds(&sim).contains(&AlertKind::ClusterDown), "the replacement is still booting");
+            pass_checks(&mut sim, 11..=11);
+        } else {
+            sim.apply_override("drain", "sin", None).unwrap();
+        }
+        assert_eq!(alert_kinds(&sim), []);
+        assert_eq!(sin_cluster(&sim.snapshot.plan).nodes.len(), usize::from(is_replaced));
+    }
+}
+
+#[test]
+fn node_that_stops_just_before_it_is_delisted_leaves_no_alert() {
+    let mut sim = start_with_ten_nodes();
+    fail_checks(&mut sim, 3..=10);
+    list_hosts(&mut sim, 1..=2);
+    assert_eq!((sin_cluster(&sim.snapshot.plan).nodes.len(), alert_kinds(&sim)), (2, vec![]));
+}
+
+#[test]
+fn service_fails_open_with_its_last_nodes_when_every_list_is_empty() {
+    let mut files = config_files(INVENTORY);
+    let clusters = format!(
+        "[check.edge]\nkind = \"tcp\"\nport = 1\n\
+         [cluster.sin]\nplace = [1.35, 103.82]\ninventory = {{ {INVENTORY} }}\n"
+    );
+    files.insert("small/clusters.toml", &clusters);
+    for is_delisted_first in [true, false] {
+        let mut sim = SimServer::start(&files).unwrap();
+        list_hosts(&mut sim, 1..=3);
+        pass_checks(&mut sim, 1..=3);
+        if is_delisted_first {
+            list_entries(&mut sim, &[]);
+        }
+        fail_checks(&mut sim, 1..=3);
+        list_entries(&mut sim, &[]);
+        assert!(is_served_by(&sim, 1..=3) && alert_kinds(&sim).contains(&AlertKind::AllDown));
+    }
+}
+
+#[test]
+fn replaced_nodes_serve_only_until_a_replacement_works() {
+    let mut sim = start_with_ten_nodes();
+    list_hosts(&mut sim, 11..=20);
+    assert!(is_served_by(&sim, 1..=10));
+    pass_checks(&mut sim, 11..=20);
+    assert_eq!(count_nodes(&sim), [10, 0, 10]);
+    assert!(is_served_by(&sim, 11..=20));
+}
+
+#[test]
+fn nameserver_that_missed_lists_converges() {
+    let (mut current, mut returning) = (start_with_ten_nodes(), start_with_ten_nodes());
+    (2..=9).rev().for_each(|last| list_hosts(&mut current, 1..=last));
+    list_hosts(&mut returning, 1..=2);
+    assert_eq!([&current, &returning].map(count_nodes), [[2, 0, 8]; 2]);
 }
 
 #[test]

@@ -55,7 +55,8 @@ impl StoredNodes {
         for cluster in plan.inventory.clusters.iter().filter(|cluster| cluster.discovery.is_some()) {
             match self.memberships.get(&*cluster.key) {
                 Some(nodes) => {
-                    let count = nodes.listed.len() + nodes.retained.len() + nodes.draining.len();
+                    let count =
+                        nodes.listed.len() + nodes.retained.len() + nodes.failed.len() + nodes.draining.len();
                     stored.push(format!("`{}` ({})", cluster.key, format_count(count, "node")));
                 }
                 None => missing.push(&*cluster.key),

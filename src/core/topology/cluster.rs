@@ -168,9 +168,10 @@ pub enum NodeOrigin {
     Placeholder,
     /// The cluster's inventory, which currently lists the node.
     Listed,
-    /// An earlier list of the inventory. The node left together with most others, so it stays in rotation
-    /// until its health checks fail.
+    /// An earlier list of the inventory. The node stays in rotation because no listed node works.
     Retained,
+    /// An earlier list of the inventory. The node failed while it was listed, and the cluster still needs it.
+    Failed,
     /// An earlier list of the inventory. The node is drained, and will be removed.
     Draining,
 }
@@ -180,12 +181,17 @@ impl NodeOrigin {
     /// now or listed it earlier. Configured nodes and the stand-ins that commands use when they have no list
     /// do not count.
     pub fn is_discovered(self) -> bool {
-        matches!(self, NodeOrigin::Listed | NodeOrigin::Retained | NodeOrigin::Draining)
+        self == NodeOrigin::Listed || self.is_departing()
     }
 
     /// Returns whether the external inventory (service discovery source) that the node came from no longer
-    /// lists it, so that it is expected to go down.
+    /// lists it.
     pub fn is_departing(self) -> bool {
+        self == NodeOrigin::Failed || self.is_scaled_in()
+    }
+
+    /// Returns whether the node left its inventory's list before any failure, so that it is expected to go down.
+    pub(crate) fn is_scaled_in(self) -> bool {
         matches!(self, NodeOrigin::Retained | NodeOrigin::Draining)
     }
 }

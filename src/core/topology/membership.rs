@@ -1,15 +1,20 @@
 //! Decides which nodes a cluster has, given the successive lists of its inventory.
 //!
 //! ```text
-//!           left the list                            the drain time passed, or its checks failed
-//! listed ---------------------------> draining ---------------------------------------------------> removed
-//!    |      the list is empty, or                    its checks failed
-//!    +------------------------------> retained ---------------------------------------------------> removed
-//!           lost over half its nodes
+//!          leaves the list               listed nodes work            drain time passes, or its checks fail
+//! listed -----------------> retained -------------------> draining --------------------------------------> removed
+//!    |                       ^    |   its checks fail
+//!    |              recovers |    +----------------------------------------------------------------------> removed
+//!    |  fails, then leaves   |        the cluster has `min_nodes` working nodes, or an operator removes it
+//!    +--------------------> failed ----------------------------------------------------------------------> removed
 //! ```
 //!
-//! A retained node stays in rotation, as in Envoy, so a broken inventory cannot empty a cluster. A node that
-//! returns to the list is listed again.
+//! A retained node stays in rotation, so a broken inventory cannot empty a cluster. A failed node keeps its
+//! cluster's outage visible, because Consul and Kubernetes delist what fails. Neither is removed while a service
+//! has no healthy cluster, so that it can fail open. A node that returns to the list is listed again.
+//!
+//! The transitions depend on the latest list and on health, not on the size of a step, so nameservers that missed
+//! some lists converge.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -34,40 +39,73 @@ pub type Memberships = BTreeMap<String, ClusterMembership>;
 pub struct ClusterMembership {
     /// The nodes of the last valid list.
     pub listed: Vec<ListedNode>,
-    /// Nodes that left the list together with most others. They stay in rotation until their checks fail.
+    /// Nodes that left the list, but stay in rotation until listed nodes work.
     pub retained: Vec<ListedNode>,
+    /// Nodes that were failing their health checks when they left the list.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub failed: Vec<ListedNode>,
     /// Nodes that left the list and get no new clients.
     pub draining: Vec<ListedNode>,
+}
+
+/// The health of a node over all its addresses, worst first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum NodeHealth {
+    /// No address passes all its checks, and one fails.
+    Failing,
+    /// The node has not been probed.
+    Unknown,
+    /// An address passes all its checks.
+    Working,
+}
+
+/// The health of a cluster's probed addresses.
+#[derive(Debug, Default)]
+pub(crate) struct AddressHealth(BTreeMap<IpAddr, NodeHealth>);
+
+impl AddressHealth {
+    /// Records the result of one of the checks of `address`. The worst one counts.
+    pub(crate) fn record(&mut self, address: IpAddr, health: NodeHealth) {
+        self.0.entry(address).and_modify(|worst| *worst = health.min(*worst)).or_insert(health);
+    }
+
+    fn node_health<'a>(&self, addresses: impl Iterator<Item = &'a IpAddr>) -> NodeHealth {
+        let known =
+            addresses.filter_map(|ip| self.0.get(ip)).filter(|health| **health != NodeHealth::Unknown);
+        known.copied().max().unwrap_or(NodeHealth::Unknown)
+    }
+
+    fn count_working(&self, nodes: &[ListedNode]) -> usize {
+        nodes.iter().filter(|node| self.node_health(node.addresses.keys()) == NodeHealth::Working).count()
+    }
 }
 
 impl ClusterMembership {
     /// Returns the number of nodes that the cluster's external inventory (service discovery source) no longer
     /// lists, but that have not been removed from the cluster yet.
     pub(crate) fn departing_count(&self) -> usize {
-        self.retained.len() + self.draining.len()
+        self.retained.len() + self.failed.len() + self.draining.len()
     }
 
     /// Updates the cluster's nodes to a new `list` from its external inventory (service discovery source).
-    /// Nodes that are no longer listed are drained, unless they are more than half of the previous list: then
-    /// the inventory may be faulty, so they stay in rotation.
+    /// Call [`ClusterMembership::apply_health`] afterward, to drain the nodes that left.
     ///
     /// Nodes are compared by address, so a node that is only renamed does not count as absent.
-    pub(crate) fn apply_list(&mut self, list: &NodeList) {
+    pub(crate) fn apply_list(&mut self, list: &NodeList, health: &AddressHealth) {
         let addresses: BTreeSet<&IpAddr> =
             list.nodes().iter().flat_map(|node| node.addresses.keys()).collect();
         let is_present = |node: &ListedNode| node.addresses.keys().any(|ip| addresses.contains(ip));
-        // If retained nodes return, the inventory has recovered, and this list is compared with the one from
-        // before its failure.
-        if self.retained.iter().any(is_present) {
-            self.listed.splice(..0, std::mem::take(&mut self.retained));
-        }
+        let mut present: Vec<ListedNode> = self.retained.extract_if(.., |node| is_present(node)).collect();
         self.draining.retain(|node| !is_present(node));
-        let (present, absent): (Vec<ListedNode>, Vec<ListedNode>) =
-            std::mem::take(&mut self.listed).into_iter().partition(is_present);
-        if absent.len() > present.len() {
-            self.retained.extend(absent);
-        } else {
-            self.draining.extend(absent);
+        self.failed.retain(|node| !is_present(node));
+        for node in std::mem::take(&mut self.listed) {
+            if is_present(&node) {
+                present.push(node);
+            } else if health.node_health(node.addresses.keys()) == NodeHealth::Failing {
+                self.failed.push(node);
+            } else {
+                self.retained.push(node);
+            }
         }
         // Existing nodes come first, so that new ones cannot displace them from a full cluster.
         let seniority = |node: &ListedNode| {
@@ -76,13 +114,41 @@ impl ClusterMembership {
         self.listed = list.nodes().to_vec();
         self.listed.sort_by_cached_key(seniority);
         // A replacement machine may have taken over the name of an absent node.
-        for node in self.retained.iter_mut().chain(&mut self.draining) {
+        for node in self.retained.iter_mut().chain(&mut self.failed).chain(&mut self.draining) {
             if let Some(ip) = node.addresses.keys().next()
                 && self.listed.iter().any(|listed| listed.key == node.key)
             {
                 node.key = key_for_address(*ip);
             }
         }
+    }
+
+    /// Drains the retained nodes once the list has enough working nodes for `cluster`, and any that another
+    /// cluster lists. Failed nodes that have recovered are treated like retained ones.
+    pub(crate) fn apply_health(
+        &mut self,
+        cluster: &Cluster,
+        health: &AddressHealth,
+        is_listed_elsewhere: impl Fn(&ListedNode) -> bool,
+    ) {
+        let has_recovered =
+            |node: &mut ListedNode| health.node_health(node.addresses.keys()) == NodeHealth::Working;
+        self.retained.extend(self.failed.extract_if(.., has_recovered));
+        let required = usize::from(cluster.min_nodes).min(self.listed.len()).max(1);
+        let has_replacements = health.count_working(&self.listed) >= required;
+        self.draining
+            .extend(self.retained.extract_if(.., |node| has_replacements || is_listed_elsewhere(node)));
+        self.failed.retain(|node| !is_listed_elsewhere(node));
+    }
+
+    /// Returns whether `cluster` has `min_nodes` working nodes that are not draining.
+    pub(crate) fn has_enough_nodes(&self, cluster: &Cluster, health: &AddressHealth) -> bool {
+        let is_working = |node: &&Node| {
+            health.node_health(node.addresses.iter().map(|address| &address.ip)) == NodeHealth::Working
+        };
+        let configured = cluster.configured_nodes().filter(is_working).count();
+        let working = configured + health.count_working(&self.listed) + health.count_working(&self.retained);
+        working >= usize::from(cluster.min_nodes).max(1)
     }
 
     /// Returns all nodes of `cluster`: its configured ones, followed by those from its external inventory
@@ -100,7 +166,8 @@ impl ClusterMembership {
         let retained = self.retained.iter().map(|node| (node, NodeOrigin::Retained));
         let listed = self.listed.iter().map(|node| (node, NodeOrigin::Listed));
         let draining = self.draining.iter().map(|node| (node, NodeOrigin::Draining));
-        for (member, origin) in retained.chain(listed).chain(draining) {
+        let failed = self.failed.iter().map(|node| (node, NodeOrigin::Failed));
+        for (member, origin) in retained.chain(listed).chain(draining).chain(failed) {
             let addresses: Vec<NodeAddress> = member
                 .addresses
                 .iter()

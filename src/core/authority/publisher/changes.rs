@@ -54,15 +54,14 @@ pub struct MembershipEvent {
     pub added: usize,
     /// The number of nodes that left the list and are now drained.
     pub draining: usize,
-    /// The number of nodes that left the list but stay in rotation until their health checks fail.
+    /// The number of nodes that left the list but stay in rotation because no listed node works.
     pub retained: usize,
     /// The number of nodes that the cluster no longer has.
     pub removed: usize,
 }
 
 impl MembershipEvent {
-    /// Creates the event that reports the final removal of `removed` nodes, which had been discovered from an
-    /// external inventory, from the cluster named `cluster`.
+    /// Creates the event for the final removal of `removed` nodes from the cluster named `cluster`.
     pub(super) fn for_removal(cluster: &str, removed: usize) -> MembershipEvent {
         MembershipEvent { cluster: cluster.into(), added: 0, draining: 0, retained: 0, removed }
     }

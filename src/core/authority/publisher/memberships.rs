@@ -10,8 +10,9 @@ use super::changes::MembershipEvent;
 use crate::authority::plan::Plan;
 use crate::health::target::TargetId;
 use crate::health::verdict::Verdict;
+use crate::steering::choose::PoolStatus;
 use crate::topology::cluster::{ClusterId, OverrideKind};
-use crate::topology::membership::{ClusterMembership, Memberships};
+use crate::topology::membership::{AddressHealth, ClusterMembership, Memberships, NodeHealth};
 use crate::topology::node_list::{ListedNode, NodeList};
 
 /// The publisher's state of all inventories.
@@ -47,40 +48,43 @@ impl Publisher {
             return;
         }
         let before = self.memberships.clusters.get(&**key).cloned();
-        let after = self.memberships.clusters.entry(key.to_string()).or_default();
-        after.apply_list(list);
-        if before.as_ref() == Some(&*after) {
+        let (mut after, id) = (before.clone().unwrap_or_default(), self.plan.inventory.find_id(key));
+        let health = id.map(|id| self.address_health(id)).unwrap_or_default();
+        after.apply_list(list, &health);
+        if let Some(id) = id {
+            self.apply_health(id, &mut after, &health);
+        }
+        if before.as_ref() == Some(&after) {
             return;
         }
-        let before = before.unwrap_or_default();
-        self.changes.memberships.push(MembershipEvent {
-            cluster: Arc::clone(key),
-            added: count_new_nodes(&before.listed, &after.listed),
-            draining: count_new_nodes(&before.draining, &after.draining),
-            retained: count_new_nodes(&before.retained, &after.retained),
-            removed: 0,
-        });
+        self.changes.memberships.push(describe_change(key, &before.unwrap_or_default(), &after));
+        self.memberships.clusters.insert(key.to_string(), after);
         self.sync_inventory_nodes(now);
     }
 
-    /// Removes the nodes that their cluster's external inventory no longer lists, once their drain period has
-    /// ended or their health checks have failed. Call this after counting the health votes of the other
-    /// nameservers.
-    pub(super) fn remove_departed_nodes(&mut self, now: Instant) {
+    /// Advances the lifecycle of the nodes that their cluster's inventory no longer lists. Call this after
+    /// counting the health votes of the other nameservers.
+    pub(super) fn advance_departed_nodes(&mut self, now: Instant) {
         let plan = Arc::clone(&self.plan);
         let previous_deadlines = std::mem::take(&mut self.memberships.drain_deadlines);
         let mut is_changed = false;
         for id in plan.inventory.ids() {
             let cluster = plan.inventory.cluster(id);
             let Some(discovery) = &cluster.discovery else { continue };
-            let membership = self.memberships.clusters.get(&*cluster.key);
-            let Some(membership) = membership.filter(|membership| membership.departing_count() > 0) else {
+            let before = self.memberships.clusters.get(&*cluster.key);
+            let Some(before) = before.filter(|membership| membership.departing_count() > 0) else {
                 continue;
             };
-            let (mut remaining, count) = (membership.clone(), membership.departing_count());
-            remaining.retained.retain(|node| !self.is_gone(id, node));
-            remaining.draining.retain(|node| !self.is_gone(id, node));
-            remaining.draining.retain(|node| {
+            let (mut after, health) = (before.clone(), self.address_health(id));
+            self.apply_health(id, &mut after, &health);
+            let is_failing_open = self.is_failing_open(id);
+            let is_outage = is_failing_open || !after.has_enough_nodes(cluster, &health);
+            after
+                .retained
+                .retain(|node| !self.is_gone(id, node) || is_failing_open && self.is_wanted(id, node));
+            after.failed.retain(|node| is_outage && self.is_wanted(id, node));
+            after.draining.retain(|node| !self.is_gone(id, node));
+            after.draining.retain(|node| {
                 let key = (Arc::clone(&cluster.key), node.key.clone());
                 let deadline = previous_deadlines.get(&key).copied().unwrap_or(now + discovery.drain_time);
                 if deadline > now {
@@ -88,16 +92,66 @@ impl Publisher {
                 }
                 deadline > now
             });
-            let removed = count - remaining.departing_count();
-            if removed > 0 {
-                self.changes.memberships.push(MembershipEvent::for_removal(&cluster.key, removed));
-                self.memberships.clusters.insert(cluster.key.to_string(), remaining);
+            if after != *before {
+                let removed = before.departing_count() - after.departing_count();
+                let event = MembershipEvent { removed, ..describe_change(&cluster.key, before, &after) };
+                self.changes.memberships.push(event);
+                self.memberships.clusters.insert(cluster.key.to_string(), after);
                 is_changed = true;
             }
         }
         if is_changed {
             self.sync_inventory_nodes(now);
         }
+    }
+
+    fn apply_health(&self, id: ClusterId, membership: &mut ClusterMembership, health: &AddressHealth) {
+        let cluster = self.plan.inventory.cluster(id);
+        let is_listed_elsewhere = |node: &ListedNode| {
+            let others = self.memberships.clusters.iter().filter(|(key, _)| ***key != *cluster.key);
+            others.flat_map(|(_, other)| &other.listed).any(|other| other.shares_address_with(node))
+        };
+        membership.apply_health(cluster, health, is_listed_elsewhere);
+    }
+
+    /// Failures in a drill do not count, so a drill changes no node's lifecycle.
+    fn address_health(&self, id: ClusterId) -> AddressHealth {
+        let mut health = AddressHealth::default();
+        for target in self.target_ranges[usize::from(id.0)].clone().map(TargetId) {
+            let member = self.health.target_verdict(target);
+            let result = match member.verdict {
+                Verdict::Up | Verdict::Suspect { .. } => NodeHealth::Working,
+                Verdict::Down if !member.is_drilled => NodeHealth::Failing,
+                Verdict::Down | Verdict::Unknown => NodeHealth::Unknown,
+            };
+            health.record(self.health.target(target).spec.key.address, result);
+        }
+        health
+    }
+
+    /// Returns whether a service that uses cluster `id` has no healthy node in any cluster.
+    fn is_failing_open(&self, id: ClusterId) -> bool {
+        let cluster = self.plan.inventory.cluster(id);
+        self.plan.groups.iter().any(|group| {
+            let kind = usize::from(group.kind);
+            let is_down = |id: &ClusterId| {
+                let status = self.pools[usize::from(id.0)].pools[kind].pool.status;
+                matches!(status, PoolStatus::Down | PoolStatus::Withdrawn)
+            };
+            group.candidates.iter().all(is_down)
+                && group.candidates.contains(&id)
+                && cluster.has_family(self.plan.pool_kinds[kind].family)
+        })
+    }
+
+    /// Returns whether `departed` is still a node of cluster `id`, and no operator has taken it out of rotation.
+    fn is_wanted(&self, id: ClusterId, departed: &ListedNode) -> bool {
+        let cluster = self.plan.inventory.cluster(id);
+        let node = cluster.nodes.iter().find(|node| node.origin.is_departing() && *node.key == *departed.key);
+        node.is_some_and(|node| {
+            let effective = self.overrides.effective_override(cluster, node);
+            effective.is_none_or(|effective| effective.kind == OverrideKind::Up)
+        })
     }
 
     /// Discards the discovered nodes of the clusters that no longer get their nodes from an external
@@ -166,6 +220,22 @@ impl Publisher {
 /// external source (the `inventory` setting).
 fn has_inventory(plan: &Plan, key: &str) -> bool {
     plan.inventory.clusters.iter().any(|cluster| *cluster.key == *key && cluster.discovery.is_some())
+}
+
+/// Counts the nodes that entered each state. A failed node gets no new clients, so it counts as draining.
+fn describe_change(
+    cluster: &Arc<str>,
+    before: &ClusterMembership,
+    after: &ClusterMembership,
+) -> MembershipEvent {
+    MembershipEvent {
+        cluster: Arc::clone(cluster),
+        added: count_new_nodes(&before.listed, &after.listed),
+        draining: count_new_nodes(&before.draining, &after.draining)
+            + count_new_nodes(&before.failed, &after.failed),
+        retained: count_new_nodes(&before.retained, &after.retained),
+        removed: 0,
+    }
 }
 
 /// Counts the nodes in `after` that share no address with a node in `before`.

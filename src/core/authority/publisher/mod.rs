@@ -307,7 +307,7 @@ impl Publisher {
         }
         std::mem::take(&mut self.dirty).into_iter().for_each(|cluster| self.rebuild_pools(cluster, now));
         self.finish_replacements(now);
-        self.remove_departed_nodes(now);
+        self.advance_departed_nodes(now);
         std::mem::take(&mut self.dirty).into_iter().for_each(|cluster| self.rebuild_pools(cluster, now));
         self.needs_publish = false;
         // Rebuild clusters whose nodes fail most probes last, because they stay in rotation only if the
