@@ -9,6 +9,7 @@ use crate::support::config_dir::ConfigDir;
 use crate::support::sim_server::{MemoryFiles, SimServer};
 use steerdns_config::diagnostic::Severity;
 use steerdns_core::authority::publisher::PublisherEvent;
+use steerdns_core::health::probe_details::ProbeDetail;
 use steerdns_core::health::quorum::Quorum;
 use steerdns_core::health::verdict::{DRILL_LAYER, FailureCause, ProbeResult, Verdict};
 use steerdns_core::observability::eviction::claim::{EvictionClaims, FleetEvictions, PeerEvictions};
@@ -197,18 +198,65 @@ fn drained_node_is_evicted_once_per_episode_after_its_longest_ttl() {
     }
 }
 
-#[test]
-fn inventory_node_is_evicted_only_after_it_has_been_up() {
+/// Starts a nameserver that also has the cluster `hkg`, whose inventory has listed nothing yet.
+fn start_with_inventory() -> EvictionSim {
     let mut files = config_files(HOOK, PLAY);
     files.append(
         "zones/clusters.toml",
         "[cluster.hkg]\nplace = [22.3, 114.2]\ncheck = \"edge\"\n\
          inventory = { file = \"hkg.json\", networks = [\"198.51.100.0/24\"], max = 10 }\n",
     );
-    let mut fleet = EvictionSim::from_files(1, &files);
-    let entries = [InventoryEntry::new([198, 51, 100, 1].into(), None)];
+    EvictionSim::from_files(1, &files)
+}
+
+/// Lists one node of `hkg` for each of `hosts`, the last bytes of their addresses.
+fn list_hosts(fleet: &mut EvictionSim, hosts: &[u8]) {
+    let entries: Vec<_> =
+        hosts.iter().map(|host| InventoryEntry::new([198, 51, 100, *host].into(), None)).collect();
     let list = NodeList::from_entries(&fleet.sim.snapshot.plan.inventory.clusters[2], &entries).unwrap();
     fleet.sim.handle_event(PublisherEvent::NodesListed("hkg".into(), list));
+}
+
+#[test]
+fn frozen_node_is_evicted_although_its_inventory_removes_it() {
+    let mut fleet = start_with_inventory();
+    list_hosts(&mut fleet, &[1, 2]);
+    let [frozen, other] = [0, 1].map(|index| fleet.sim.snapshot.pools[2].targets[index].target.clone());
+    fleet.sim.bring_up(&frozen);
+    fleet.sim.bring_up(&other);
+    assert_eq!(fleet.run_for(10), [""; 0]);
+    fleet.sim.bring_down(&frozen);
+    assert_eq!(fleet.run_for(2), [""; 0]);
+    list_hosts(&mut fleet, &[2]);
+    assert_eq!(fleet.sim.snapshot.plan.inventory.clusters[2].nodes.len(), 1);
+    assert_eq!(fleet.run_for(70), ["4s ns1 198-51-100-1"]);
+    assert!(fleet.servers[0].manager.claims().is_empty());
+}
+
+#[test]
+fn fleet_repeats_an_eviction_while_the_node_has_clients() {
+    let mut fleet = EvictionSim::start(3, "", PLAY);
+    let target = fleet.sim.select_targets("sin/sin-1", None).remove(0);
+    fleet.sim.record_detail(&target, ProbeDetail::Clients(Some(1)));
+    fleet.apply_override("drain", "sin/sin-1");
+    assert_eq!(fleet.run_for(50), ["6s ns1 sin-1", "36.25s ns1 sin-1"]);
+    fleet.sim.record_detail(&target, ProbeDetail::Clients(Some(0)));
+    assert_eq!(fleet.run_for(50), [""; 0]);
+}
+
+#[test]
+fn resumed_nameserver_catches_up_before_it_evicts() {
+    let mut fleet = EvictionSim::start(1, "", PLAY);
+    fleet.apply_override("drain", "sin/sin-1");
+    assert_eq!(fleet.run_for(1), [""; 0]);
+    fleet.sim.advance(Duration::from_secs(15));
+    assert_eq!(fleet.run_for(20), ["10s ns1 sin-1"]);
+}
+
+#[test]
+fn inventory_node_is_evicted_only_after_it_has_been_up() {
+    let mut fleet = start_with_inventory();
+    list_hosts(&mut fleet, &[1]);
     let target = fleet.sim.snapshot.pools[2].targets[0].target.clone();
     fleet.sim.bring_down(&target);
     fleet.apply_override("drain", "hkg");

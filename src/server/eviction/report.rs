@@ -75,8 +75,8 @@ fn describe_event(EvictionEvent { request, step }: &EvictionEvent) -> (&'static 
         EvictionStep::Canceled { .. } => (
             "canceled",
             format!(
-                "canceled the eviction of {clients} because the node is back in service or the \
-                 configuration changed"
+                "canceled the eviction of {clients} because the node is back in service, the node \
+                 no longer exists, or the configuration changed"
             ),
         ),
         EvictionStep::Skipped(server) => (

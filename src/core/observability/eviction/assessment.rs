@@ -17,7 +17,7 @@ use crate::health::quorum::VoteStatus;
 use crate::health::verdict::{DRILL_LAYER, Verdict};
 use crate::observability::alert::condition::sanitize_line;
 use crate::steering::choose::PoolStatus;
-use crate::topology::cluster::{Cluster, ClusterId, IpFamily, OverrideKind};
+use crate::topology::cluster::{Cluster, ClusterId, IpFamily, NodeOrigin, OverrideKind};
 
 /// The state of one node for one hook.
 #[derive(Clone, Debug)]
@@ -26,6 +26,25 @@ pub(super) struct EvictionAssessment {
     pub(super) ttl: Duration,
     /// Whether the hook applies to the node.
     pub(super) eligibility: EvictionEligibility,
+    /// How much longer peers may return the node, because they fetch its inventory at other times.
+    pub(super) peer_lag: Duration,
+    /// Whether a health check counts clients on the node.
+    pub(super) has_clients: bool,
+    /// Whether the node has been removed from its cluster after it left the inventory.
+    pub(super) is_removed: bool,
+}
+
+impl EvictionAssessment {
+    /// Creates an assessment of a configured node without a client count.
+    pub(super) fn new(ttl: Duration, eligibility: EvictionEligibility) -> EvictionAssessment {
+        EvictionAssessment {
+            ttl,
+            eligibility,
+            peer_lag: Duration::ZERO,
+            has_clients: false,
+            is_removed: false,
+        }
+    }
 }
 
 /// Whether a hook applies to a node.
@@ -73,10 +92,11 @@ struct EvictionScope<'s> {
 
 /// Determines, for every node that `hook` selects, whether the hook should disconnect the node's clients.
 /// Hosts outside the operator's clusters (external targets) and nodes registered by dynamic updates are never
-/// selected.
+/// selected. The evictions in `earlier` stay eligible if an inventory has removed their node.
 pub(super) fn assess_nodes(
     snapshot: &Snapshot,
     hook: &Arc<EvictionHook>,
+    earlier: &[Arc<EvictionRequest>],
 ) -> Vec<(EvictionKey, EvictionAssessment)> {
     let (plan, filter) = (&*snapshot.plan, &hook.filter);
     let all_routes = group_routes(plan, &filter.services);
@@ -103,7 +123,18 @@ pub(super) fn assess_nodes(
             alternative: OnceCell::new(),
         };
         for node in 0..cluster.nodes.len() {
-            assessments.push((scope.key(node), EvictionAssessment { ttl, eligibility: scope.assess(node) }));
+            let mut assessment = EvictionAssessment::new(ttl, scope.assess(node));
+            if matches!(assessment.eligibility, EvictionEligibility::Eligible(..)) {
+                (assessment.peer_lag, assessment.has_clients) =
+                    (scope.peer_lag(node), scope.has_clients(node));
+            }
+            assessments.push((scope.key(node), assessment));
+        }
+        for request in earlier.iter().filter(|request| scope.is_removed(request)) {
+            let eligibility = EvictionEligibility::Eligible(Arc::clone(request), scope.alternative());
+            let assessment =
+                EvictionAssessment { is_removed: true, ..EvictionAssessment::new(ttl, eligibility) };
+            assessments.push((request.key.clone(), assessment));
         }
     }
     assessments
@@ -232,8 +263,36 @@ impl EvictionScope<'_> {
             reason: sanitize_line(&reason),
             services: services.map(|name| name.to_string().trim_end_matches('.').to_owned()).collect(),
         };
-        let alternative = *self.alternative.get_or_init(|| self.worst_alternative());
-        EvictionEligibility::Eligible(Arc::new(request), alternative)
+        EvictionEligibility::Eligible(Arc::new(request), self.alternative())
+    }
+
+    fn alternative(&self) -> ClientAlternative {
+        *self.alternative.get_or_init(|| self.worst_alternative())
+    }
+
+    fn peer_lag(&self, node: usize) -> Duration {
+        let is_delisted = self.cluster.nodes[node].origin == NodeOrigin::Draining;
+        let discovery =
+            self.cluster.discovery.as_ref().filter(|_| is_delisted && !self.snapshot.quorum.name.is_empty());
+        discovery.map_or(Duration::ZERO, |discovery| discovery.interval)
+    }
+
+    fn has_clients(&self, node: usize) -> bool {
+        let mut states = self.pools().targets.iter().filter(|state| usize::from(state.target.node) == node);
+        states.any(|state| state.self_report.clients.is_some_and(|clients| clients > 0))
+    }
+
+    /// Returns whether `request` is for this hook and a node that this cluster's inventory has removed. If
+    /// another node has taken over an address, its clients must not be disconnected.
+    fn is_removed(&self, request: &EvictionRequest) -> bool {
+        let all_nodes = self.snapshot.plan.inventory.clusters.iter().flat_map(|cluster| &cluster.nodes);
+        self.cluster.discovery.is_some()
+            && request.key.cluster == self.cluster.key
+            && request.hook == *self.hook
+            && self.cluster.nodes.iter().all(|node| node.key != request.key.node)
+            && all_nodes
+                .flat_map(|node| &node.addresses)
+                .all(|address| !request.addresses.contains(&address.ip))
     }
 
     /// Returns whether the cluster's node with index `node` was discovered from an external inventory and has

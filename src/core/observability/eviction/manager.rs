@@ -1,8 +1,8 @@
 //! Decides when each eviction starts, is retried or is canceled.
 //!
-//! An *episode* lasts from a node's removal from rotation until its return, and has at most one successful
-//! eviction per hook in the whole fleet. Nameservers take turns, as they do for notifications: each starts an
-//! eviction only if no other has claimed it by its turn.
+//! An *episode* lasts from a node's removal from rotation until its return, and has one successful eviction
+//! per hook in the whole fleet, or more while a health check still counts clients on the node. Nameservers take
+//! turns, as they do for notifications: each starts an eviction only if no other has claimed it by its turn.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -15,10 +15,20 @@ use super::request::EvictionRequest;
 use crate::authority::snapshot::Snapshot;
 use crate::observability::alert::isolation::may_be_isolated;
 
-/// The delay before each retry. A nameserver therefore makes at most four attempts per episode.
+/// The delay before each retry. A nameserver therefore makes at most four attempts per eviction.
 const RETRY_DELAYS: [Duration; 3] = [Duration::from_secs(1), Duration::from_secs(2), Duration::from_secs(5)];
 /// The period that [`EvictionHook::max_per_minute`] applies to.
 const RATE_WINDOW: Duration = Duration::from_secs(60);
+/// The time between the evictions of a node that still has clients. Resolvers that serve expired answers send
+/// evicted clients back.
+const REPEAT_INTERVAL: Duration = Duration::from_secs(30);
+/// How long after it is due the eviction of a node that an inventory has removed may still run. The address may
+/// be reassigned at any time.
+const REMOVED_NODE_GRACE: Duration = Duration::from_secs(60);
+/// A longer gap between two updates means that the process was paused or starved.
+const STALL_THRESHOLD: Duration = Duration::from_secs(3);
+/// How long evictions wait after a stall, so that peers can reconnect and probes can finish.
+const STALL_RECOVERY_TIME: Duration = Duration::from_secs(10);
 
 /// A step of an eviction, which the caller must report. The caller also runs the attempts.
 #[derive(Clone, Debug, PartialEq)]
@@ -85,6 +95,9 @@ pub struct EvictionManager {
     recent_starts: BTreeMap<Arc<str>, VecDeque<Instant>>,
     /// The ID of this nameserver's latest claim.
     last_id: u64,
+    updated_at: Option<Instant>,
+    /// Until when the snapshot and the peers' claims may date from before a stall.
+    stale_until: Option<Instant>,
 }
 
 /// One node, as one hook tracks it.
@@ -98,6 +111,10 @@ struct EvictionSubject {
     stale_ids: Vec<u64>,
     /// `None` until the node becomes eligible, and after it has returned.
     episode: Option<EvictionEpisode>,
+    /// When a finished eviction may be repeated.
+    repeat_at: Option<Instant>,
+    /// When tracking ends, if an inventory has removed the node.
+    expires_at: Option<Instant>,
 }
 
 /// The state of an episode.
@@ -151,6 +168,10 @@ impl EvictionManager {
         now: Instant,
     ) -> Vec<EvictionEvent> {
         let mut events = Vec::new();
+        if self.updated_at.replace(now).is_some_and(|last| now > last + STALL_THRESHOLD) {
+            self.stale_until = Some(now + STALL_RECOVERY_TIME);
+        }
+        let is_stale = fleet.is_discovering || self.stale_until.is_some_and(|until| now < until);
         if snapshot.is_warming_up {
             return events;
         }
@@ -164,7 +185,13 @@ impl EvictionManager {
             starts.retain(|start| now.saturating_duration_since(*start) < RATE_WINDOW);
             !starts.is_empty()
         });
+        self.nodes.retain(|_, subject| {
+            let is_expired = subject.expires_at.is_some_and(|expiry| now >= expiry);
+            events.extend(subject.episode.take_if(|_| is_expired).and_then(EvictionEpisode::cancel));
+            !is_expired
+        });
         for (key, subject) in &mut self.nodes {
+            subject.repeat_if_occupied(now);
             let Some(EvictionEpisode::Pending(pending)) = &mut subject.episode else { continue };
             let starts = self.recent_starts.entry(Arc::clone(&key.hook)).or_default();
             let request = Arc::clone(&pending.request);
@@ -176,9 +203,10 @@ impl EvictionManager {
                     Some(EvictionStep::Skipped(server))
                 }
                 (_, peer_claim) => {
-                    let is_due = now >= subject.cached_until + request.hook.delay
+                    let is_due = now
+                        >= subject.cached_until + subject.assessment.peer_lag + request.hook.delay
                         && peer_claim.is_none()
-                        && !fleet.is_discovering;
+                        && !is_stale;
                     let is_rate_limited = starts.len() >= request.hook.max_per_minute
                         && !matches!(pending.phase, EvictionPhase::Backoff(..));
                     match &subject.assessment.eligibility {
@@ -267,7 +295,8 @@ impl EvictionManager {
     ) {
         let (mut previous, mut restored) =
             (std::mem::take(&mut self.nodes), std::mem::take(&mut self.restored));
-        for (key, assessment) in hooks.iter().flat_map(|hook| assess_nodes(snapshot, hook)) {
+        let earlier: Vec<_> = previous.values().filter_map(EvictionSubject::request).cloned().collect();
+        for (key, assessment) in hooks.iter().flat_map(|hook| assess_nodes(snapshot, hook, &earlier)) {
             let mut subject = previous.remove(&key).unwrap_or_else(|| {
                 // An eviction that a restart interrupted starts again.
                 let claim = restored.remove(&key).filter(|claim| claim.progress != EvictionProgress::Running);
@@ -291,10 +320,37 @@ impl EvictionSubject {
     /// another `ttl`, and that any eviction of it by another nameserver is still relevant.
     fn new(ttl: Duration, claim: Option<EvictionClaim>, now: Instant) -> EvictionSubject {
         EvictionSubject {
-            assessment: EvictionAssessment { ttl, eligibility: EvictionEligibility::Exempt },
+            assessment: EvictionAssessment::new(ttl, EvictionEligibility::Exempt),
             cached_until: now + ttl,
             stale_ids: Vec::new(),
             episode: claim.map(EvictionEpisode::Finished),
+            repeat_at: None,
+            expires_at: None,
+        }
+    }
+
+    /// Returns the eviction that the node is eligible for, if any.
+    fn request(&self) -> Option<&Arc<EvictionRequest>> {
+        match &self.assessment.eligibility {
+            EvictionEligibility::Eligible(request, _) => Some(request),
+            EvictionEligibility::InService | EvictionEligibility::Exempt => None,
+        }
+    }
+
+    /// Starts another eviction if the node still has clients [`REPEAT_INTERVAL`] after the last one.
+    fn repeat_if_occupied(&mut self, now: Instant) {
+        let Some(EvictionEpisode::Finished(claim)) = self.episode else {
+            self.repeat_at = None;
+            return;
+        };
+        if now >= *self.repeat_at.get_or_insert(now + REPEAT_INTERVAL)
+            && self.assessment.has_clients
+            && let Some(request) = self.request()
+        {
+            self.episode = Some(EvictionEpisode::new(request));
+            self.repeat_at = None;
+            // Peers that followed the last eviction publish the same ID.
+            self.stale_ids.push(claim.id);
         }
     }
 
@@ -312,6 +368,14 @@ impl EvictionSubject {
             // Responses may have contained the node until now, with the TTL from before any reload.
             self.cached_until = self.cached_until.max(now + last.ttl);
         }
+        // The lag of peers counts from the delisting, even if the node is removed in the meantime.
+        if self.assessment.is_removed {
+            self.assessment.peer_lag = last.peer_lag;
+        }
+        let delay = self.request().map(|request| request.hook.delay).filter(|_| self.assessment.is_removed);
+        let expiry =
+            |delay| self.cached_until.max(now) + self.assessment.peer_lag + delay + REMOVED_NODE_GRACE;
+        self.expires_at = delay.map(|delay| self.expires_at.unwrap_or_else(|| expiry(delay)));
         if matches!(self.assessment.eligibility, EvictionEligibility::InService) {
             return self.episode.take()?.cancel();
         }
