@@ -11,6 +11,9 @@ use steerdns_core::observability::alert::evaluate::{
     DatabaseBuildDate, health_conditions, stale_database_conditions,
 };
 use steerdns_core::observability::alert::expiry::expiry_conditions;
+use steerdns_core::observability::alert::manager::StoredAlert;
+use steerdns_core::observability::alert::notification::AlertGroup;
+use steerdns_core::observability::alert::receiver_failures::ReceiverFailureMonitor;
 use steerdns_core::steering::balance::output::{BalanceRole, ClusterBalance};
 use steerdns_core::steering::rerank::RankAdjustments;
 
@@ -79,6 +82,24 @@ fn condition_keys(conditions: &[AlertCondition]) -> Vec<(AlertKind, &str, bool)>
         (condition.identity.kind, &*String::leak(specific_label(condition)), condition.is_inhibited)
     });
     all.collect()
+}
+
+#[test]
+fn receiver_that_failed_before_a_restart_is_failing_until_a_delivery() {
+    let (name, mut before) = ("chat".into(), ReceiverFailureMonitor::default());
+    before.record_drop("status 400", NOW);
+    let group = Arc::new(AlertGroup { name: "group".into(), scope: None });
+    let alert = StoredAlert { condition: before.condition(&name, NOW).unwrap(), group, at: NOW };
+    for is_queue_empty in [true, false] {
+        let mut restarted = ReceiverFailureMonitor::default();
+        restarted.restore(&alert, is_queue_empty);
+        if is_queue_empty {
+            restarted.record_empty_queue(NOW);
+        }
+        assert_eq!(restarted.condition(&name, NOW).unwrap().identity, alert.condition.identity);
+        restarted.record_success();
+        assert_eq!(restarted.condition(&name, NOW), None);
+    }
 }
 
 #[test]

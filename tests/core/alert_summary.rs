@@ -155,6 +155,22 @@ fn viewers_pinned_to_a_down_cluster_are_reported_as_not_served() {
 }
 
 #[test]
+fn forcing_down_the_only_cluster_of_a_rule_is_critical_and_draining_it_is_not() {
+    let rule = "[[policy.everywhere.rule]]\nfrom = { country = [\"SG\"] }\nonly = [\"sin\"]\n[cluster.sin]";
+    let mut sim = start_sim_with_clusters(&CLUSTERS.replacen("[cluster.sin]", rule, 1), "");
+    sim.apply_override("drain", "sin", None).unwrap();
+    assert_eq!(problem_summary(&sim).problems, []);
+    sim.apply_override("hold-down", "sin", None).unwrap();
+    let summary = problem_summary(&sim);
+    assert_eq!(summary.viewers, "Clients in some networks get no answer");
+    assert!(
+        summary.problem_count() > 0 && summary.problems.iter().all(|problem| problem.alert == "NamesDown")
+    );
+    sim.apply_override("clear", "sin", None).unwrap();
+    assert_eq!(problem_summary(&sim).problems, []);
+}
+
+#[test]
 fn unused_cluster_has_a_state_but_is_not_a_problem() {
     let sim = start_sim("");
     assert_eq!(problem_summary(&sim).problems, []);

@@ -48,6 +48,7 @@ mod geo_files;
 mod geoip;
 mod history;
 mod ignored_files;
+mod incident_keys;
 mod init_inputs;
 mod inventory;
 mod layering;

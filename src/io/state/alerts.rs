@@ -8,15 +8,12 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::{FORMAT_VERSION, MAX_FILE_BYTES, check_version, read_json, too_large_message, write_atomically};
+use steerdns_core::observability::alert::incident_keys::OpenIncidents;
 use steerdns_core::observability::alert::manager;
 use steerdns_core::observability::alert::notification::Notification;
 
 /// The file that stores the alert state.
 pub const ALERTS_FILE: &str = "alerts.json";
-
-/// Incidents that other fleet members opened, stored so that this server can resolve them. Keyed by notifier,
-/// then by the name of this server's alert group.
-pub type PeerIncidents = BTreeMap<Arc<str>, BTreeMap<Arc<str>, Arc<str>>>;
 
 /// The persisted alert state.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -26,9 +23,9 @@ pub struct StoredAlerts {
     pub reported: Vec<manager::StoredAlert>,
     /// Undelivered notifications by receiver, or by mailbox for email.
     pub waiting: BTreeMap<Arc<str>, Vec<Arc<Notification>>>,
-    /// Incidents that other fleet members opened.
+    /// The keys of the fleet's open incidents.
     #[serde(default)]
-    pub incidents: Arc<PeerIncidents>,
+    pub incidents: Arc<OpenIncidents>,
 }
 
 /// The file format. A notification that is queued for many receivers is stored only once.
@@ -50,10 +47,10 @@ struct WrittenAlerts<'s> {
     told: &'s [manager::StoredAlert],
     /// Always empty, because the queues are in [`AlertsFile`]. Readers require the key.
     waiting: BTreeMap<Arc<str>, Vec<Notification>>,
-    incidents: &'s PeerIncidents,
+    incidents: &'s OpenIncidents,
 }
 
-/// Saves the unresolved alerts, undelivered notifications and incidents opened by other fleet servers to the
+/// Saves the unresolved alerts, undelivered notifications and open incidents to the
 /// state `directory`.
 ///
 /// # Errors
@@ -80,7 +77,7 @@ pub fn write_alerts(directory: &Path, stored: &StoredAlerts) -> io::Result<()> {
     write_atomically(directory, ALERTS_FILE, text.as_bytes())
 }
 
-/// Reads the unresolved alerts, undelivered notifications and other fleet servers' incidents that the
+/// Reads the unresolved alerts, undelivered notifications and open incidents that the
 /// previous run saved. The result is empty if the file does not exist.
 ///
 /// # Errors

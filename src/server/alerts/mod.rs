@@ -49,6 +49,7 @@ use steerdns_core::observability::alert::file_faults::{
 };
 use steerdns_core::observability::alert::flapping::FlapMonitor;
 use steerdns_core::observability::alert::git_sync::repository_conditions;
+use steerdns_core::observability::alert::incident_keys::OpenIncidents;
 use steerdns_core::observability::alert::large_removal::{LargeRemoval, removal_conditions};
 use steerdns_core::observability::alert::manager::AlertManager;
 use steerdns_core::observability::alert::masked::MaskedNameMonitor;
@@ -66,7 +67,7 @@ use steerdns_core::observability::alert::withdrawal::long_withdrawal_condition;
 use steerdns_core::observability::eviction::hook::EvictionHook;
 use steerdns_io::admin::events::EventKind;
 use steerdns_io::load::LoadedConfig;
-use steerdns_io::state::{self, ALERTS_FILE, PeerIncidents, StoredAlerts};
+use steerdns_io::state::{self, ALERTS_FILE, StoredAlerts};
 use steerdns_net::listen::is_address_assigned;
 
 /// How often alert conditions are evaluated. A problem that ends sooner needs no alert.
@@ -210,11 +211,13 @@ async fn run_alerting(
     let mut manager = AlertManager::new(inputs.config.timing);
     let mut flapping = FlapMonitor::from_stored(&stored.reported, Instant::now());
     let mut restored_conditions = RestoredSecondaryAlerts::from_stored(&stored.reported, Instant::now());
-    manager.restore(stored.reported, unix_now());
     let current_alerts = Arc::clone(stats.alerts());
     let mut notifiers = NotifierSet::new(Arc::clone(&current_alerts), history_writer);
     notifiers.reconfigure(&inputs);
+    notifiers.restore_failures(&stored);
     notifiers.requeue_undelivered(stored.waiting);
+    manager.restore(stored.reported, unix_now());
+    fleet.wait_for_join().await;
     let mut tick = tokio::time::interval(EVAL_INTERVAL);
     let (mut health_cache, mut dedup, mut slow_path_monitor) = (
         HealthConditionCache::default(),
@@ -406,12 +409,12 @@ struct AlertStatePersister {
 impl AlertStatePersister {
     /// Queues a write of the alert state to the state directory, so that it survives a restart, unless it
     /// equals the previous state. That state consists of the alerts that `manager` has reported, the
-    /// notifications that `notifiers` have yet to deliver, and the `incidents` that fleet peers opened.
+    /// notifications that `notifiers` have yet to deliver, and the keys of the open `incidents`.
     fn persist_if_changed(
         &mut self,
         manager: &AlertManager,
         notifiers: &NotifierSet,
-        incidents: Arc<PeerIncidents>,
+        incidents: Arc<OpenIncidents>,
     ) {
         let revisions = Some((manager.revision(), notifiers.queue_revisions()));
         if revisions == self.revisions && incidents == self.last.incidents {

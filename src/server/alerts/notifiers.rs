@@ -12,13 +12,14 @@ use super::{AlertInputs, unix_now};
 use crate::history::{HistoryWriter, deliveries};
 use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::observability::alert::active::{ActiveAlerts, NotificationCount};
-use steerdns_core::observability::alert::condition::AlertCondition;
+use steerdns_core::observability::alert::condition::{AlertCondition, AlertKind, AlertLabel};
 use steerdns_core::observability::alert::notification::{Alert, Notification};
 use steerdns_core::observability::alert::receiver::DeliveryMethod;
 use steerdns_core::observability::alert::receiver_failures::{ReceiverFailureMonitor, is_about_destination};
 use steerdns_io::notifier::{
     self, DeliveryCallback, DeliveryError, DeliveryPayload, DeliveryQueue, NotifyDestination,
 };
+use steerdns_io::state::StoredAlerts;
 
 /// The name of each destination, with the [revision](DeliveryQueue::revision) of its queue.
 pub(crate) type QueueRevisions = Vec<(Arc<str>, u64)>;
@@ -114,6 +115,17 @@ impl NotifierSet {
                     .into_iter()
                     .filter(|notification| running.notifier.receiver.accepts_notification(notification));
                 wanted.for_each(|notification| self.enqueue(running, notification));
+            }
+        }
+    }
+
+    /// Keeps the destinations that were failing before a restart in that state until a delivery succeeds.
+    pub(crate) fn restore_failures(&self, stored: &StoredAlerts) {
+        let reported = stored.reported.iter();
+        for alert in reported.filter(|alert| alert.condition.identity.kind == AlertKind::ReceiverFailing) {
+            let name = alert.condition.identity.label(AlertLabel::Receiver);
+            if let Some((name, running)) = name.and_then(|name| self.notifiers.get_key_value(name)) {
+                lock_ignore_poison(&running.failures).restore(alert, !stored.waiting.contains_key(name));
             }
         }
     }

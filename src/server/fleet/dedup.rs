@@ -15,17 +15,17 @@ use super::peer_deliveries::PeerDeliveries;
 use super::takeover::{TURN_INTERVAL, TakeoverTimer};
 use crate::alerts::notifiers::NotifierSet;
 use steerdns_core::base::lock::lock_ignore_poison;
+use steerdns_core::observability::alert::incident_keys::{IncidentKeys, OpenIncidents};
 use steerdns_core::observability::alert::notification::{AlertEvent, Notification};
 use steerdns_io::fleet::gossip::GossipPriority;
 use steerdns_io::fleet::notification_log::{self, PeerDeliveryStatus};
-use steerdns_io::state::PeerIncidents;
 
 /// Ensures that each fleet-wide notification is sent by only one nameserver.
 pub(crate) struct AlertDeduplicator {
     pending: Vec<PendingNotification>,
     sent: NotificationLog,
     peers: PeerDeliveries,
-    incidents: Arc<PeerIncidents>,
+    incidents: IncidentKeys,
     takeover: TakeoverTimer,
 }
 
@@ -74,18 +74,16 @@ impl PendingNotification {
 }
 
 impl AlertDeduplicator {
-    /// Creates the state that keeps fleet servers from sending the same alert twice. `incidents` holds the
-    /// keys of incidents that peers opened at alert destinations (such as a paging service), as saved by the
-    /// previous run.
-    pub(crate) fn new(incidents: Arc<PeerIncidents>) -> AlertDeduplicator {
+    /// Continues with the open `incidents` that the previous run saved.
+    pub(crate) fn new(incidents: Arc<OpenIncidents>) -> AlertDeduplicator {
         let (pending, peers, takeover) = Default::default();
+        let incidents = IncidentKeys::from_stored(incidents);
         AlertDeduplicator { pending, sent: NotificationLog::new(), peers, incidents, takeover }
     }
 
-    /// Returns the keys of the unresolved incidents that fleet peers opened at alert destinations (such as a
-    /// paging service), to be persisted so that the next run can resolve them.
-    pub(crate) fn incidents(&self) -> Arc<PeerIncidents> {
-        Arc::clone(&self.incidents)
+    /// Returns the open incidents, to be persisted so that the next run can resolve them.
+    pub(crate) fn incidents(&self) -> Arc<OpenIncidents> {
+        self.incidents.to_stored()
     }
 
     /// Queues the alert notifications in `due`, sends those that no peer has handled by this server's turn
@@ -112,6 +110,7 @@ impl AlertDeduplicator {
                 continue;
             }
             let notifiers = dispatcher.subscribed_notifiers(&notification);
+            self.incidents.discard_unsubscribed(&notification, &notifiers);
             let pending = PendingNotification::new(notification, notifiers, send_at);
             if pending.notification.event == AlertEvent::Resolved {
                 resolved.extend(&pending.alerts);
@@ -123,7 +122,7 @@ impl AlertDeduplicator {
         let have_reports_changed = !is_idle && self.peers.refresh(fleet, now);
         if have_reports_changed {
             // Cancel deliveries to receivers that a peer reached while this server could not.
-            self.sent.cancel_duplicates(&self.peers, dispatcher);
+            self.sent.cancel_duplicates(&self.peers, &mut self.incidents, dispatcher);
         }
         for (index, mut pending) in std::mem::take(&mut self.pending).into_iter().enumerate() {
             if have_reports_changed || index >= first_new {
@@ -152,15 +151,17 @@ impl AlertDeduplicator {
         let PendingNotification { send_at, notification, alerts, deliveries } = pending;
         let (mut due, mut is_delivered) = (BTreeMap::<Arc<str>, Vec<(Arc<str>, u32)>>::new(), false);
         deliveries.retain_mut(|PendingDelivery { name, id, status, attempt_seen }| {
-            if let PeerDeliveryStatus::Delivered(incident) = status {
+            if let PeerDeliveryStatus::Delivered(incident) = status
+                && self.incidents.accept_peer_delivery(name, notification, incident)
+            {
                 is_delivered = true;
-                self.track_incident(name, notification, Arc::clone(incident));
                 return false;
             }
             if self.takeover.should_wait(status, *id, attempt_seen, turn_delay, now) || *send_at > now {
                 return true;
             }
-            due.entry(self.choose_incident(name, notification)).or_default().push((Arc::clone(name), *id));
+            let incident = self.incidents.record_own_delivery(name, notification);
+            due.entry(incident).or_default().push((Arc::clone(name), *id));
             false
         });
         if is_delivered {
@@ -171,35 +172,6 @@ impl AlertDeduplicator {
             to.iter().for_each(|(name, _)| dispatcher.send_to_notifier(name, Arc::clone(&notification)));
             self.sent.record_sent(notification, alerts, to, now);
         }
-    }
-
-    /// Remembers the incident key (which ties related alert notifications together) under which a fleet peer
-    /// sent `notification` to the alert destination `notifier`, so that this server can continue that
-    /// incident. Forgets it when the last alert of the notification's group resolves.
-    fn track_incident(&mut self, notifier: &Arc<str>, notification: &Notification, incident: Arc<str>) {
-        let group = &notification.group.name;
-        let is_resolved = notification.event == AlertEvent::Resolved && notification.firing == 0;
-        let existing = self.incidents.get(notifier).and_then(|groups| groups.get(group));
-        if !is_resolved && existing != Some(&incident) {
-            let groups = Arc::make_mut(&mut self.incidents).entry(Arc::clone(notifier)).or_default();
-            groups.insert(Arc::clone(group), incident);
-        } else if is_resolved && existing.is_some() {
-            let groups = Arc::make_mut(&mut self.incidents).get_mut(notifier);
-            groups.and_then(|groups| groups.remove(group));
-        }
-    }
-
-    /// Returns the incident key, which ties related notifications together at an alert receiver, for sending
-    /// `notification` to the destination `notifier`. This is the key that a fleet peer already used for the
-    /// same alert group, if any, or else a new one.
-    fn choose_incident(&mut self, notifier: &Arc<str>, notification: &Notification) -> Arc<str> {
-        let group = &notification.group.name;
-        let existing = self.incidents.get(notifier).and_then(|groups| groups.get(group)).cloned();
-        let incident = existing.unwrap_or_else(|| format!("fleet/{group}").into());
-        if notification.event == AlertEvent::Resolved {
-            self.track_incident(notifier, notification, Arc::clone(&incident));
-        }
-        incident
     }
 }
 

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use super::legacy_notifications;
 use super::peer_deliveries::PeerDeliveries;
 use crate::alerts::notifiers::{NotifierSet, QueueRevisions};
+use steerdns_core::observability::alert::incident_keys::IncidentKeys;
 use steerdns_core::observability::alert::notification::{AlertEvent, Notification};
 use steerdns_io::clock::{duration_to_millis, unix_now};
 use steerdns_io::fleet::notification_log::{
@@ -119,16 +120,28 @@ impl NotificationLog {
     }
 
     /// Cancels the alert notifications that this server has queued but could not deliver, once a fleet peer
-    /// has delivered them to the same destination, according to the reports in `peers`. Considers the
-    /// notifications that were queued when the delivery progress was last updated.
-    pub(super) fn cancel_duplicates(&self, peers: &PeerDeliveries, dispatcher: &NotifierSet) {
+    /// has delivered them to the same destination, according to the reports in `peers`.
+    pub(super) fn cancel_duplicates(
+        &self,
+        peers: &PeerDeliveries,
+        incidents: &mut IncidentKeys,
+        dispatcher: &NotifierSet,
+    ) {
+        let (running, undelivered) = (dispatcher.running_first_attempts(), dispatcher.undelivered());
         for SentNotification { notice, notification, notifiers, .. } in
             self.entries.iter().filter(|entry| entry.is_in_flight)
         {
             let status = peers.status_lookup(notification, &notice.alerts);
             for (name, id) in notifiers {
-                let is_waiting = self.delivered.waiting.get(id).is_some_and(|first| *first <= notice.number);
-                if is_waiting && matches!(status(name, *id), PeerDeliveryStatus::Delivered(_)) {
+                let PeerDeliveryStatus::Delivered(peer_key) = status(name, *id) else { continue };
+                let is_queued = undelivered
+                    .get(name)
+                    .is_some_and(|queue| queue.iter().any(|queued| Arc::ptr_eq(queued, notification)));
+                // The receiver may yet see the key of a running attempt, so that key must not be replaced.
+                let may_open_incident = notification.event == AlertEvent::Fired && running.contains(name);
+                if is_queued
+                    && (may_open_incident || incidents.accept_peer_takeover(name, notification, &peer_key))
+                {
                     dispatcher.cancel_pending(name, notification);
                 }
             }

@@ -4,6 +4,7 @@
 pub(crate) mod preview;
 mod start_time;
 
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::path::Path;
 use std::sync::Arc;
@@ -20,7 +21,7 @@ use crate::stats::ServerStats;
 use steerdns_config::clusters::selectors::resolve_selector;
 use steerdns_config::text::duration;
 use steerdns_config::text::wording;
-use steerdns_core::authority::impact::clients::describe_names_losing_answers;
+use steerdns_core::authority::impact::clients::{describe_names_losing_answers, find_routes_losing_answers};
 use steerdns_core::authority::impact::estimate::{ClusterEstimate, FailoverEstimate, estimate_failover};
 use steerdns_core::authority::impact::last_resort::find_last_resort_clusters;
 use steerdns_core::authority::plan::ServiceGroup;
@@ -95,13 +96,18 @@ impl OverrideEffect {
     pub(crate) fn into_message(self) -> Result<String, AdminError> {
         let OverrideEffect { summary, snapshots, mut warnings, removes_last_node, write_error, change } =
             self;
+        let mut movers = "clients";
         if let Some([before, after]) = snapshots.as_deref().filter(|_| !removes_last_node) {
-            for warning in describe_new_last_resorts(before, after) {
+            let unserved = describe_unserved_clients(before, after);
+            if unserved.is_some() {
+                movers = "clients that may use another cluster";
+            }
+            for warning in unserved.into_iter().chain(describe_new_last_resorts(before, after)) {
                 let _ = write!(warnings, "\n{warning}");
             }
         }
         let traffic_shift = snapshots
-            .map(|snapshots| describe_traffic_shift(&snapshots[0], &snapshots[1]))
+            .map(|snapshots| describe_traffic_shift(movers, &snapshots[0], &snapshots[1]))
             .unwrap_or_default();
         let is_scheduled = matches!(&change, OverrideChange::Set(entry) if entry.scheduled_start.is_some());
         let (state, caveat) = match is_scheduled {
@@ -335,8 +341,8 @@ fn format_target_list(targets: &[&NodeSelector]) -> String {
 const MAX_LISTED_CLUSTERS: usize = 3;
 
 /// Returns a line that names the clusters that clients move to between two snapshots, and their resulting
-/// utilization. Empty if no client moves.
-fn describe_traffic_shift(before: &Snapshot, after: &Snapshot) -> String {
+/// utilization. Empty if no client moves. `movers` is the subject of the sentence.
+fn describe_traffic_shift(movers: &str, before: &Snapshot, after: &Snapshot) -> String {
     let inventory = &before.plan.inventory;
     let FailoverEstimate { takeovers: other_clusters, degraded: same_clusters, .. } =
         estimate_failover(before, after);
@@ -365,11 +371,28 @@ fn describe_traffic_shift(before: &Snapshot, after: &Snapshot) -> String {
     match (&other_clusters[..], &same_clusters[..]) {
         ([], []) => String::new(),
         ([], same_clusters) => {
-            format!("\nclients move to the remaining nodes of {}", format_list(same_clusters, false))
+            format!("\n{movers} move to the remaining nodes of {}", format_list(same_clusters, false))
         }
         (other_clusters, _) => {
-            format!("\nclients move to {}", format_list(other_clusters, other_clusters.len() > 1))
+            format!("\n{movers} move to {}", format_list(other_clusters, other_clusters.len() > 1))
         }
+    }
+}
+
+/// Returns a warning if some clients of a service that stays up lose the last cluster that their rule allows.
+fn describe_unserved_clients(before: &Snapshot, after: &Snapshot) -> Option<String> {
+    let services: BTreeSet<_> =
+        find_routes_losing_answers(before, after).iter().map(|route| route.service.0).collect();
+    let first = &before.plan.services[*services.first()? as usize].owner;
+    let others = format_other_services(services.len());
+    Some(format!("some clients of {first}{others} get no usable answer: their rule allows no other cluster"))
+}
+
+/// Returns what follows the name of the first of `count` services, such as " and 2 other services".
+fn format_other_services(count: usize) -> String {
+    match count {
+        1 => String::new(),
+        count => format!(" and {}", wording::format_count(count - 1, "other service")),
     }
 }
 
@@ -406,10 +429,7 @@ fn describe_shortfalls(
     let format_group = |group: &ServiceGroup| {
         let (family, services) = (plan.pool_kinds[usize::from(group.kind)].family, &group.services);
         let first = &plan.services[services[0].0 as usize].owner;
-        let others = match services.len() {
-            1 => String::new(),
-            count => format!(" and {}", wording::format_count(count - 1, "other service")),
-        };
+        let others = format_other_services(services.len());
         format!("{first} {}{others}", family.rtype())
     };
     let unserved: Vec<String> =

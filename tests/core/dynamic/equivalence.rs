@@ -110,8 +110,6 @@ impl ScenarioConfig {
                     .clone();
                 zone.server.sim.record_late_probe(&target, Duration::from_secs(3));
             }
-            // Only dynamic names raise an alert if an override removes the one cluster that a rule allows.
-            ScenarioStep::Override { command: "hold-down" | "drain", cluster: 1 } if self.has_rule => {}
             ScenarioStep::Override { command, cluster } => {
                 zone.server.sim.apply_override(command, CLUSTERS[cluster].0, None).unwrap()
             }

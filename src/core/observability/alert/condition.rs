@@ -38,7 +38,7 @@ impl AlertSeverity {
 pub enum AlertKind {
     /// A service has no healthy node in any cluster, in one address family.
     AllDown,
-    /// Dynamic names have no healthy address of a family in any cluster that some of their viewers may use.
+    /// Names have no healthy address of a family in any cluster that some of their viewers may use.
     NamesDown,
     /// This server appears to be isolated by a local network failure, so verdicts are frozen; or it cannot
     /// determine whether its own network or all nodes failed.

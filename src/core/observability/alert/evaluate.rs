@@ -8,10 +8,10 @@ use super::batch::{ConditionBatch, NodeConditionCache};
 use super::condition::{
     AffectedCluster, AffectedRegion, AlertCondition, AlertKey, AlertKind, AlertLabel, sanitize_line,
 };
-use super::dynamic_names::{format_name_and_others, incomplete_ipv6_conditions, names_down_conditions};
 use super::failback::pending_failback_conditions;
 use super::isolation::isolation_condition;
 use super::message::format_date;
+use super::names::{format_name_and_others, incomplete_ipv6_conditions, names_down_conditions};
 use super::node_health::{PoolEvaluation, PoolMember, retain_used_clusters};
 use super::overloaded::overload_conditions;
 use super::overridden::all_overridden_conditions;
@@ -137,12 +137,15 @@ pub fn evaluate_health(
                 ..node_condition(kind, pool, &member, &analyzer)
             })
         };
-        // A node that has left its inventory is expected to go down.
         let members =
-            pool.members().filter(|member| !member.is_withdrawn() && !member.node.origin.is_departing());
+            pool.members().filter(|member| !member.is_withdrawn() && !member.node.origin.is_scaled_in());
         nodes.push(cache.get_or_derive(snapshot, pool, || members.filter_map(describe_node).collect()));
     }
-    conditions.extend(names_down_conditions(snapshot, &analyzer, unix_time));
+    let failed_pools = pools.iter().filter(|pool| pool.status == PoolStatus::Down).map(PoolEvaluation::key);
+    let failed_pools: BTreeSet<_> = failed_pools.filter(|key| outages.contains_key(key)).collect();
+    let has_cluster_alert =
+        |group: &ServiceGroup| candidate_keys(snapshot, group).any(|key| failed_pools.contains(&key));
+    conditions.extend(names_down_conditions(snapshot, &analyzer, has_cluster_alert, unix_time));
     conditions.extend(incomplete_ipv6_conditions(snapshot, &analyzer, unix_time));
     conditions.extend(pending_failback_conditions(snapshot, &all_clusters, to_unix_time));
     conditions.extend(overload_conditions(snapshot, &all_clusters, unix_time));
@@ -304,7 +307,7 @@ fn detect_cluster_outage(
     match pool.status {
         PoolStatus::Up | PoolStatus::Unknown | PoolStatus::Withdrawn => None,
         // The cluster's inventory has scaled it to zero.
-        _ if pool.members().all(|member| member.node.origin.is_departing()) => None,
+        _ if pool.members().all(|member| member.node.origin.is_scaled_in()) => None,
         // An operator drained the whole cluster on purpose.
         PoolStatus::Drained if pool.members().all(|member| member.is_withdrawn()) => None,
         PoolStatus::Down | PoolStatus::Drained => Some(ClusterOutage {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::condition::{AlertCondition, AlertKey, AlertKind, AlertLabel, sanitize_line};
+use super::manager::StoredAlert;
 use super::notification::Alert;
 
 /// A receiver is failing after this many consecutive failed attempts.
@@ -31,6 +32,17 @@ struct ConsecutiveFailures {
 }
 
 impl ReceiverFailureMonitor {
+    /// Continues the failure that `alert` reported before a restart, which is no evidence of a recovery. Without
+    /// a notification to retry, the alert must have been about a dropped one.
+    pub fn restore(&mut self, alert: &StoredAlert, is_queue_empty: bool) {
+        self.0 = Some(ConsecutiveFailures {
+            since: alert.condition.since,
+            count: MIN_FAILED_ATTEMPTS,
+            last_error: "the last attempt before the restart failed".into(),
+            dropped_at: is_queue_empty.then_some(alert.at),
+        });
+    }
+
     /// Records that an alert notification was delivered, which ends any failure.
     pub fn record_success(&mut self) {
         self.0 = None;

@@ -11,9 +11,9 @@ use serde::{Deserialize, Serialize};
 
 use super::condition::{AlertCondition, AlertKey, AlertKind, AlertLabel, AlertSeverity};
 use super::display_state::{ClusterNodeStates, DisplayState, collect_node_states};
-use super::dynamic_names::format_names_subject;
 use super::manager::{AlertStage, AlertStages};
 use super::message::format_rfc3339;
+use super::names::format_names_subject;
 use super::notification::Alert;
 use super::viewer_impact::{ViewerImpact, ViewerImpactAnalyzer};
 use crate::authority::snapshot::name_groups::NameGroup;

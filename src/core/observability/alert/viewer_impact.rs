@@ -10,7 +10,7 @@ use super::condition::{AlertKey, AlertKind, AlertLabel};
 use super::failover_targets::FailoverTargets;
 use super::overridden;
 use crate::authority::dynamic::nodes::NodeEndpoint;
-use crate::authority::plan::{ClientMapping, ServiceGroup};
+use crate::authority::plan::{ClientMapping, ServiceGroup, ServiceRoute};
 use crate::authority::snapshot::Snapshot;
 use crate::authority::snapshot::name_groups::{NameGroup, NameGroups, NamesLosingCluster};
 use crate::authority::snapshot::view::ServiceView;
@@ -225,6 +225,24 @@ impl<'s> ViewerImpactAnalyzer<'s> {
         groups.filter_map(|(group, impact)| Some((group, (*impact)?)))
     }
 
+    /// Returns the routes of configured services that have healthy clusters, none of which a rule allows for
+    /// some viewers, each with what happens to those viewers.
+    pub(super) fn services_down_by_rule(&self) -> Vec<(&'s ServiceRoute, ViewerImpact)> {
+        let (plan, impacts) = (&*self.snapshot.plan, self.group_impacts());
+        if !impacts.iter().any(|impact| impact.is_caused_by_rule()) {
+            return Vec::new();
+        }
+        let routes = plan.routes.iter().filter(|route| route.is_steering());
+        let down = routes.filter_map(|route| {
+            let index = usize::from(route.group);
+            let impact = impacts.get(index).filter(|impact| impact.is_caused_by_rule())?;
+            let mut clusters = plan.groups[index].candidates.iter().map(|id| plan.inventory.cluster(*id));
+            let is_dynamic = clusters.any(|cluster| cluster.writer.is_some());
+            (!is_dynamic && !self.snapshot.all_down[index]).then_some((route, *impact))
+        });
+        down.collect()
+    }
+
     /// Returns the names in dynamic (RFC 2136) zones that point to `node` and can no longer rely on its cluster
     /// `id`, because their nodes there are not up or fail most health probes. Returns `None` if there are none.
     pub(super) fn names_losing_cluster(&self, id: ClusterId, node: &Node) -> Option<&NamesLosingCluster> {
@@ -296,7 +314,8 @@ impl<'s> ViewerImpactAnalyzer<'s> {
         match key.kind {
             AlertKind::AllDown => self.service_impact(label(AlertLabel::Service), label(AlertLabel::Family)),
             AlertKind::NamesDown => {
-                let down = self.names_down().filter(|(NameGroup { route, .. }, _)| {
+                let names = self.names_down().map(|(group, impact)| (&group.route, impact));
+                let down = names.chain(self.services_down_by_rule()).filter(|(route, _)| {
                     route.family.label() == label(AlertLabel::Family)
                         && self.snapshot.plan.served_zones[route.zone as usize].origin.to_string()
                             == label(AlertLabel::Zone)

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use super::{
-    MAX_LISTED_CLUSTERS, MAX_LISTED_TARGETS, describe_new_last_resorts, prepare_change, validate_request,
+    MAX_LISTED_CLUSTERS, MAX_LISTED_TARGETS, describe_new_last_resorts, describe_unserved_clients,
+    prepare_change, validate_request,
 };
 use crate::alerts::unix_now;
 use crate::publishing::handle::ServerHandle;
@@ -71,6 +72,7 @@ impl ServerHandle {
             notes.extend(describe_query_shares(change.target(), inventory, &shares));
         }
         if !removes_last_node {
+            warnings.extend(describe_unserved_clients(before, after));
             warnings.extend(describe_new_last_resorts(before, after));
         }
         if action == OverrideAction::Clear {

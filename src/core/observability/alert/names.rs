@@ -1,33 +1,45 @@
-//! Alerts about dynamic names. A zone may have a very large number of names, so one condition covers a whole
-//! zone.
+//! Alerts about the names of a zone. A zone may have a very large number of names, so one condition covers
+//! all of them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::condition::{AlertCondition, AlertKey, AlertKind, AlertLabel, sanitize_line};
 use super::viewer_impact::{ViewerImpact, ViewerImpactAnalyzer};
+use crate::authority::plan::ServiceGroup;
 use crate::authority::snapshot::Snapshot;
 use crate::authority::snapshot::name_groups::{NameGroup, first_name_and_remainder};
 use crate::dns::wire::name::Name;
 use crate::topology::cluster::IpFamily;
 
-/// Returns an alert condition for each dynamic zone and address family with names that leave some clients
-/// without a healthy address.
+/// Returns an alert condition for each zone and address family with names that leave some clients without a
+/// healthy address. Configured services count only if no `ClusterDown` alert reports the outage of their group,
+/// according to `has_cluster_alert`.
 pub(super) fn names_down_conditions(
     snapshot: &Snapshot,
     analyzer: &ViewerImpactAnalyzer<'_>,
+    has_cluster_alert: impl Fn(&ServiceGroup) -> bool,
     unix_time: Duration,
 ) -> Vec<AlertCondition> {
-    let mut by_zone: BTreeMap<(u32, IpFamily), Vec<(&NameGroup, ViewerImpact)>> = BTreeMap::new();
-    for down in analyzer.names_down() {
-        by_zone.entry((down.0.route.zone, down.0.route.family)).or_default().push(down);
+    let mut by_zone: BTreeMap<(u32, IpFamily), DownNames<'_>> = BTreeMap::new();
+    for (group, impact) in analyzer.names_down() {
+        let down = by_zone.entry((group.route.zone, group.route.family)).or_default();
+        down.dynamic.push(group);
+        down.is_by_rule |= impact.is_caused_by_rule();
+        down.needs_alert |= !analyzer.is_covered_by_broader_alert(group, impact);
     }
-    let condition = |((zone, family), down): ((u32, IpFamily), Vec<(&NameGroup, ViewerImpact)>)| {
+    for (route, _) in analyzer.services_down_by_rule() {
+        if !has_cluster_alert(&snapshot.plan.groups[usize::from(route.group)]) {
+            let down = by_zone.entry((route.zone, route.family)).or_default();
+            down.services.insert(&snapshot.plan.services[route.service.0 as usize].owner);
+            (down.is_by_rule, down.needs_alert) = (true, true);
+        }
+    }
+    let condition = |((zone, family), down): ((u32, IpFamily), DownNames<'_>)| {
         let origin = snapshot.plan.served_zones[zone as usize].origin.to_string();
         let labels = vec![(AlertLabel::Zone, origin.into()), (AlertLabel::Family, family.label().into())];
-        let (names, verb) = format_names_subject(down.iter().map(|(group, _)| *group));
-        let is_by_rule = down.iter().any(|(_, impact)| impact.is_caused_by_rule());
-        let allowed = if is_by_rule { " that the affected clients are allowed to use" } else { "" };
+        let (names, verb) = down.format_subject();
+        let allowed = if down.is_by_rule { " that the affected clients are allowed to use" } else { "" };
         AlertCondition {
             identity: AlertKey { kind: AlertKind::NamesDown, labels },
             summary: sanitize_line(&format!(
@@ -36,12 +48,29 @@ pub(super) fn names_down_conditions(
             )),
             since: unix_time,
             place: None,
-            is_inhibited: down
-                .iter()
-                .all(|(group, impact)| analyzer.is_covered_by_broader_alert(group, *impact)),
+            is_inhibited: !down.needs_alert,
         }
     };
     by_zone.into_iter().map(condition).collect()
+}
+
+/// The names of one zone that leave some clients without a healthy address of one family.
+#[derive(Default)]
+struct DownNames<'s> {
+    dynamic: Vec<&'s NameGroup>,
+    services: BTreeSet<&'s Name>,
+    is_by_rule: bool,
+    /// Whether any of the names is not covered by a broader alert.
+    needs_alert: bool,
+}
+
+impl DownNames<'_> {
+    fn format_subject(&self) -> (String, &'static str) {
+        let dynamic = self.dynamic.iter().copied();
+        let Some(first) = self.services.first() else { return format_names_subject(dynamic) };
+        let dynamic_count = first_name_and_remainder(dynamic).map_or(0, |(_, others)| others + 1);
+        format_name_and_others(first, self.services.len() - 1 + dynamic_count)
+    }
 }
 
 /// Returns an alert condition for each dynamic (RFC 2136) zone with names that have IPv6 addresses in only
