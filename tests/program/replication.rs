@@ -13,6 +13,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use steerdns_io::clock::unix_now;
 
+use crate::server::handover::replace;
 use crate::support::dns_client::TestQuery;
 use crate::support::fixture::{ServerFixture, fetch_status};
 use crate::support::packet_server::RawResponse;
@@ -179,6 +180,23 @@ fn a_restarted_server_on_a_slow_link_sends_no_nxdomain_and_loses_no_record() {
         assert_eq!(query_rdata(server, "pool", "A"), ["192.0.2.1", "192.0.2.2", "192.0.2.3"]);
     }
     wait_until_in_sync(&ns2);
+}
+
+#[test]
+fn a_handover_denies_no_name_that_a_peer_has_confirmed() {
+    let (_setup, ns1, ns2) = FleetFixture::start_pair(|address| address);
+    update_until_confirmed(&ns1, &["add first 60 A 192.0.2.1"]);
+    // Without its peer, the new process waits for 5 s while the old one answers.
+    ns1.stop();
+    let status = || ns2.query(&TestQuery::new(&qualify_name("absent"), "A")).status();
+    wait_until("absent names are denied", || status().starts_with("NXDOMAIN"));
+    let _new_process = thread::scope(|scope| {
+        let handover = scope.spawn(|| replace(&ns2));
+        wait_until("the old process stops denying names", || status().starts_with("SERVFAIL"));
+        assert_eq!(query_rdata(&ns2, "first", "A"), ["192.0.2.1"]);
+        handover.join().unwrap()
+    });
+    wait_until("the new process denies names", || status().starts_with("NXDOMAIN"));
 }
 
 #[test]

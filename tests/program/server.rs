@@ -24,7 +24,7 @@ mod failback;
 mod file_limit;
 mod file_watcher;
 mod git_sync;
-mod handover;
+pub(crate) mod handover;
 mod incident_report;
 mod incremental_reload;
 // Only Linux has more than one IPv4 loopback address by default.

@@ -237,7 +237,7 @@ impl AdminBackend for ServerBackend {
     /// that `request` names.
     async fn history(&self, request: HistoryRequest) -> Result<HistoryPage, AdminError> {
         let HistoryRequest { server, period, cursor } = request;
-        match (server, self.handle.fleet.get()) {
+        match (server, self.handle.fleet.wait_for_join().await) {
             (None, _) => read_local_page(&self.context.state_dir, period, cursor).await,
             (Some(server), Some(fleet)) => {
                 fleet.fetch_history_page(&server, period, cursor).await.map_err(AdminError::unavailable)

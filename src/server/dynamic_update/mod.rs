@@ -137,7 +137,8 @@ impl UpdateService {
         + Send
         + 'static,
     ) -> Result<CommittedChange, UpdateRejection> {
-        let (ServerContext { committer, .. }, fleet, now) = (&self.context, self.fleet.get(), unix_now());
+        let fleet = self.fleet.wait_for_join().await;
+        let (ServerContext { committer, .. }, now) = (&self.context, unix_now());
         let author = Arc::new(ChangeAuthor {
             clock: fleet.map_or(u64::try_from(now.as_micros()).unwrap_or(u64::MAX), |fleet| {
                 fleet.next_command_clock()

@@ -75,6 +75,7 @@ async fn run_eviction(
     inputs_rx: watch::Receiver<Arc<AlertInputs>>,
 ) {
     let mut shutdown = context.shutdown.clone();
+    fleet.wait_for_join().await;
     let mut runner = EvictionRunner::new(context, fleet);
     let mut tick = tokio::time::interval(EVAL_INTERVAL);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);

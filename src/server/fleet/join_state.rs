@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use tokio::sync::watch;
 
 use super::Fleet;
 use super::first_sync::FirstSync;
@@ -22,6 +23,8 @@ use steerdns_io::clock::unix_now;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct FleetHandle {
     fleet: Arc<OnceLock<Arc<Fleet>>>,
+    /// Whether the first attempt to join has yet to finish.
+    pub(super) is_joining: watch::Sender<bool>,
     pub(super) faults: Arc<FleetFaults>,
     /// Whether this server is new and still lacks the fleet's state.
     pub(crate) first_sync: Arc<FirstSync>,
@@ -112,17 +115,30 @@ impl FleetHandle {
         self.fleet.get()
     }
 
+    /// Like [`FleetHandle::get`], but first waits until this server has tried to join, which involves no peer.
+    /// Anything that must reach the fleet uses this, because a server that is still starting is not standalone.
+    pub(crate) async fn wait_for_join(&self) -> Option<&Arc<Fleet>> {
+        let _ = self.is_joining.subscribe().wait_for(|is_joining| !is_joining).await;
+        self.get()
+    }
+
     /// Stores the handle of the fleet (the nameservers that share state) once this server has joined it, and
     /// clears the `NotJoined` fault.
     pub(super) fn set_joined(&self, fleet: Arc<Fleet>) {
         let _ = self.fleet.set(fleet);
         self.faults.clear(FleetFault::NotJoined);
+        self.is_joining.send_replace(false);
     }
 
     /// Returns why this server has failed to join its fleet (the nameservers that share state), or `None` if
     /// there is no such failure.
     pub(crate) fn join_error(&self) -> Option<String> {
         self.faults.join_fault().map(|detail| detail.reason)
+    }
+
+    /// Returns whether `[fleet]` is configured, but this server has not joined yet or has failed to.
+    pub(crate) fn is_outside_fleet(&self) -> bool {
+        *self.is_joining.borrow() || self.faults.join_fault().is_some()
     }
 
     /// Returns the section of `/status` about the fleet (the nameservers that share state), including any
@@ -175,6 +191,18 @@ impl FleetHandle {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn requests_wait_for_the_first_attempt_to_join() {
+        let handle = FleetHandle::default();
+        let is_waiting =
+            async || tokio::time::timeout(Duration::from_secs(60), handle.wait_for_join()).await.is_err();
+        assert!(!is_waiting().await && !handle.is_outside_fleet(), "without `[fleet]`");
+        handle.is_joining.send_replace(true);
+        assert!(is_waiting().await && handle.is_outside_fleet());
+        handle.is_joining.send_replace(false);
+        assert!(!is_waiting().await);
+    }
 
     #[test]
     fn join_failure_is_reported_until_the_server_joins() {

@@ -172,6 +172,7 @@ pub(crate) async fn run_fleet(
                 Ok(context) => break context,
                 Err(reason) => handle.faults.raise(FleetFault::NotJoined, &name, &reason),
             }
+            handle.is_joining.send_replace(false);
             tokio::time::sleep(RETRY_INTERVAL).await;
         };
         run_event_loop(shared, settings, fetch_interval, alert_inputs, context, &handle).await;
@@ -180,6 +181,7 @@ pub(crate) async fn run_fleet(
         () = fleet => {}
         _ = shutdown.wait_for(|shutdown| *shutdown) => {}
     }
+    handle.is_joining.send_replace(false);
 }
 
 /// What a server needs to join its fleet, built from valid credentials.

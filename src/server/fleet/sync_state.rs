@@ -61,6 +61,7 @@ impl FleetHandle {
     /// `/readyz` fails until it has.
     pub(crate) fn new(config: &ServerConfig, stats: &Arc<ServerStats>) -> FleetHandle {
         let mut handle = FleetHandle::default();
+        handle.is_joining.send_replace(config.fleet.is_some());
         if config.fleet.as_ref().is_some_and(|fleet| fleet.value.ca_key_file.is_some())
             && !state::read_fleet_sync::<StoredFleetSync>(&config.state).is_ok_and(|stored| stored.is_synced)
         {

@@ -91,7 +91,7 @@ impl ServerHandle {
         let git_sync = self.context.git_sync.as_ref().ok_or_else(|| AdminError::conflict(no_git_message))?;
         let (reply, result) = oneshot::channel();
         let local_only = request.here;
-        let fleet = self.fleet.get().filter(|_| !local_only);
+        let fleet = self.fleet.wait_for_join().await.filter(|_| !local_only);
         let (operator, reason) = (sanitize_line(&request.who), sanitize_line(&request.why));
         git_sync.send(GitSyncCommand::Rollback(request, reply));
         let message = result.await.unwrap_or_else(|_| Err(shutting_down()))?;
@@ -122,7 +122,7 @@ impl ServerHandle {
                 }
                 None => AdminError::conflict("this nameserver is not part of a fleet"),
             };
-            let fleet = self.fleet.get().ok_or_else(not_in_fleet)?;
+            let fleet = self.fleet.wait_for_join().await.ok_or_else(not_in_fleet)?;
             match (&*server, &*reason) {
                 ("", _) => Err(AdminError::invalid("missing nameserver name")),
                 (_, "") => Err(AdminError::invalid(
@@ -152,7 +152,7 @@ impl ServerHandle {
     async fn apply_override(&self, request: &OverrideRequest) -> Result<String, AdminError> {
         let mut change =
             validate_request(request, Instant::now(), unix_now()).map_err(AdminError::invalid)?;
-        let fleet_guard = match self.fleet.get().filter(|_| !request.here) {
+        let fleet_guard = match self.fleet.wait_for_join().await.filter(|_| !request.here) {
             Some(fleet) => Some(fleet.lock_commands().await),
             None => None,
         };

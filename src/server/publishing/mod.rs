@@ -155,7 +155,19 @@ impl PublishingTask {
                 (saved_at, is_dirty) = (Instant::now(), false);
             }
         }
+        self.stop_denying_names();
         self.persist_verdicts();
+    }
+
+    /// Publishes the snapshot from which a fleet member answers during a handover. It receives no more records,
+    /// so it must not deny names that its peers confirm in the meantime.
+    fn stop_denying_names(&mut self) {
+        if self.reloader.startup_config.fleet.is_some() && self.publisher.plan().has_dynamic_zone() {
+            self.publisher.handle_event(PublisherEvent::CatchingUp(true), Instant::now());
+            if let (Some(snapshot), _) = self.publisher.publish(Instant::now()) {
+                self.context.snapshot_cell.replace(Arc::new(snapshot));
+            }
+        }
     }
 
     /// Drains a batch of health check reports, passing health changes to the publisher and measurements to

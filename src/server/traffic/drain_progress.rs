@@ -57,7 +57,7 @@ impl ServerHandle {
         let pending_servers = |runtime: &RuntimeOverride| match self.fleet.get() {
             Some(fleet) => fleet.peers_without_override(runtime),
             // The other nameservers may never have received the override, or may have cleared it.
-            None if runtime.stamp.is_some() && self.fleet.join_error().is_some() => {
+            None if runtime.stamp.is_some() && self.fleet.is_outside_fleet() => {
                 vec!["the rest of the fleet".into()]
             }
             None => Vec::new(),
