@@ -15,6 +15,7 @@ use steerdns_core::authority::answer::query_tap::{ExchangeEndpoints, QueryOutcom
 use steerdns_core::authority::answer::transfer::ZoneTransfer;
 use steerdns_core::authority::answer::worker::{DeferredQuery, QueryTime, ReplyAction, Transport, Worker};
 use steerdns_core::authority::snapshot::{Snapshot, SnapshotCell};
+use steerdns_core::dns::wire::client::DRILL_OPTION;
 
 /// The maximum time until a transport notices a shutdown request.
 pub const STOP_POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -134,12 +135,19 @@ impl HandlerContext {
             return QueryAction::Discard;
         };
         let is_tapped = worker.tap.as_mut().is_some_and(|tap| tap.capture_query(&buf[..len]));
+        // Only a program on this machine can exclude its queries from the counters.
+        let is_drill = endpoints.transport == Transport::Tcp
+            && buf[..len].ends_with(DRILL_OPTION)
+            && endpoints.peer.ip().to_canonical() == endpoints.local.ip().to_canonical();
         let _guard = HandlerPanicGuard::enter();
         // The worker holds only counters and scratch space, so it is valid even after a panic.
         let respond = AssertUnwindSafe(|| {
             (self.respond)(snapshot, worker, now, buf, len, endpoints.peer.ip(), endpoints.transport)
         });
         let (action, outcome) = match catch_unwind(respond) {
+            Ok(ReplyAction::Send(len, info)) if is_drill => {
+                (QueryAction::Respond(len), QueryOutcome::Answered(info))
+            }
             Ok(ReplyAction::Send(len, info)) => {
                 counters.record_response(&info);
                 if info.decision.is_some() {

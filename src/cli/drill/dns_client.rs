@@ -49,7 +49,7 @@ impl DrillQuery {
             }
             None => None,
         };
-        let message = client::OutgoingQuery::new(&name, rtype, subnet.as_ref());
+        let message = client::OutgoingQuery::new(&name, rtype, subnet.as_ref()).with_drill_option();
         Some(DrillQuery { name, client, message })
     }
 }

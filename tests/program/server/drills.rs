@@ -140,6 +140,9 @@ fn a_real_drill_measures_removal_time_and_leaves_no_lasting_state() {
     let fixture = ServerFixture::new();
     let server = fixture.start_warm_server();
     let args = ["drill", "--real", "--kill", "sin/sin-1", "--for", "8s", "--yes", "--format", "json"];
+    resolve_play(&server, SINGAPORE);
+    wait_until("the query is counted", || server.metric_sum("steerdns_answers_total") > 0.0);
+    let answers_before = server.metric_sum("steerdns_answers_total");
     let output = server.run_cli(&args);
     let report = parse_json(&output);
     assert_eq!(output.status.code(), Some(0), "{report:#}");
@@ -156,6 +159,11 @@ fn a_real_drill_measures_removal_time_and_leaves_no_lasting_state() {
     assert!(seconds("last_answer_s") < 8.0 && seconds("recovery_s") < 8.0, "{report:#}");
     assert!(to_f64(&report["asked"]) >= 10.0, "{report:#}");
     assert_eq!(report["questions"][0]["name"], "play.live.example.com.");
+    assert_eq!(
+        server.metric_sum("steerdns_answers_total"),
+        answers_before,
+        "the drill's queries are not client traffic"
+    );
     // The log attributes the failure to a drill, and it does not count as a flap.
     let log = server.log_entries();
     let is_failure = |message: &str| message.ends_with(": suspect -> down");

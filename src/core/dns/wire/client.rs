@@ -10,6 +10,11 @@ const UDP_PAYLOAD_SIZE: u16 = 1232;
 /// Buffer size for a query's OPT record. One with an IPv6 client subnet takes 35 bytes.
 const OPT_LEN_MAX: usize = 64;
 const CLASS_IN: u16 = 1;
+/// The EDNS option that ends a drill's queries, so that the server does not count them as client traffic. Its
+/// code, 65001, is reserved for local use (RFC 6891 §9).
+pub const DRILL_OPTION: &[u8] = b"\xfd\xe9\0\x05drill";
+/// The offset of RDLENGTH in an OPT record.
+const OPT_RDLENGTH_OFFSET: usize = 9;
 
 /// A query with an OPT record. RD is clear, since it is sent to an authoritative server.
 #[derive(Clone, Debug)]
@@ -63,7 +68,16 @@ impl OutgoingQuery {
         OutgoingQuery { name: name.clone(), rtype, bytes }
     }
 
-    /// Sets the message ID and returns the encoded query, which is at most 306 bytes.
+    /// Appends [`DRILL_OPTION`].
+    pub fn with_drill_option(mut self) -> OutgoingQuery {
+        let offset = HEADER_LEN + self.name.as_wire().len() + 4 + OPT_RDLENGTH_OFFSET;
+        self.bytes.extend(DRILL_OPTION);
+        let rdata_len = (self.bytes.len() - offset - 2) as u16;
+        self.bytes[offset..][..2].copy_from_slice(&rdata_len.to_be_bytes());
+        self
+    }
+
+    /// Sets the message ID and returns the encoded query, which is at most 315 bytes.
     pub fn encode_with_id(&mut self, id: [u8; 2]) -> &[u8] {
         self.bytes[..2].copy_from_slice(&id);
         &self.bytes
