@@ -252,7 +252,10 @@ fn target_status(
         },
         cause: state.local_verdict.current_cause().map(ToString::to_string),
         relapses: state.flap_count,
-        held_down_for_s: state.hold_down_until.map(|until| seconds_until(until, now)),
+        held_down_for_s: state
+            .hold_down_until
+            .filter(|until| *until > now)
+            .map(|until| seconds_until(until, now)),
         active_override: effective.and_then(Option::as_ref).map(|node_override| status::NodeOverrideStatus {
             verdict: node_override.kind.keyword().into(),
             why: Arc::clone(&node_override.reason),

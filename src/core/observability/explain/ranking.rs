@@ -279,7 +279,10 @@ fn explain_nodes(service: ServiceView<'_>, id: ClusterId, now: Instant) -> Vec<E
             drains: state.self_report.drain,
             is_starting: state.is_starting,
             votes: snapshot.quorum.votes_by_nameserver(&cluster.key, index, pools.targets.len(), state.vote),
-            held_down_s: state.hold_down_until.map(|until| until.saturating_duration_since(now).as_secs()),
+            held_down_s: state
+                .hold_down_until
+                .and_then(|until| until.checked_duration_since(now))
+                .map(|left| left.as_secs()),
         }
     });
     nodes.collect()
