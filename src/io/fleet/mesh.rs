@@ -397,8 +397,7 @@ impl FleetMesh {
         };
         if peer == self.name {
             // Either our own address is among the peers, or a second server has our name.
-            let is_from_this_host =
-                stream.get_ref().0.local_addr().is_ok_and(|local| local.ip() == remote.ip());
+            let is_from_this_host = std::net::UdpSocket::bind((remote.ip(), 0)).is_ok();
             if !is_outbound && !is_from_this_host {
                 self.log_rejection(
                     remote.ip(),
