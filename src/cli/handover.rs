@@ -10,25 +10,35 @@ use tokio::signal::unix::Signal;
 use super::shutdown::wait_for_signal;
 use super::systemd::{self, WatchdogKeepalive};
 use steerdns_server::config::initial_config::load_initial_config;
+use steerdns_server::handover::launcher::send_signal;
 use steerdns_server::handover::old_process::SuccessorProcess;
 use steerdns_server::{ConfigLoadFn, Server};
 
 /// The delay between attempts to load a configuration with which to resume after a failed handover.
 const RESUME_RETRY_INTERVAL: Duration = Duration::from_secs(5);
+/// How long the runtime gets to deliver a signal that this process has already received.
+const SIGNAL_DELIVERY_TIME: Duration = Duration::from_millis(10);
+
+/// The signals that the old process handles during a handover.
+pub(super) struct HandoverSignals<'s> {
+    pub(super) term: &'s mut Signal,
+    pub(super) interrupt: &'s mut Signal,
+    pub(super) hangup: &'s mut Signal,
+}
 
 /// Hands `server` over to `successor`, a new process that has loaded the configuration. If that process fails,
 /// returns the server with which this process continues, whose configuration `loader` loads from
 /// `config_path`. Returns `None` if this process must exit, because the handover succeeded or because it
-/// received SIGTERM (`term`) or SIGINT (`interrupt`).
+/// received SIGTERM or SIGINT. A SIGHUP reloads whichever process continues.
 pub(super) fn complete_handover(
     server: Server,
     mut successor: SuccessorProcess,
     config_path: &Path,
     loader: &ConfigLoadFn,
     runtime: &Runtime,
-    term: &mut Signal,
-    interrupt: &mut Signal,
+    signals: HandoverSignals<'_>,
 ) -> Result<Option<Server>, String> {
+    let HandoverSignals { term, interrupt, hangup } = signals;
     let keepalive = WatchdogKeepalive::start();
     let suspended = server.suspend();
     let started = run_unless_stopped(
@@ -39,8 +49,12 @@ pub(super) fn complete_handover(
     match started {
         Some(Ok(())) => {
             drop(keepalive);
-            systemd::notify_main_pid(successor.pid());
-            suspended.retire(successor);
+            let pid = successor.pid();
+            suspended.retire(successor, systemd::notify_main_pid);
+            let pending_hangup = async { tokio::time::timeout(SIGNAL_DELIVERY_TIME, hangup.recv()).await };
+            if runtime.block_on(pending_hangup).is_ok() {
+                send_signal(pid, rustix::process::Signal::HUP);
+            }
             return Ok(None);
         }
         Some(Err(reason)) => {

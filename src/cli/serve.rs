@@ -9,7 +9,7 @@ use rustix::process::Signal;
 use tokio::runtime::{self, Runtime};
 use tokio::signal::unix::{self, SignalKind, signal};
 
-use super::handover::complete_handover;
+use super::handover::{HandoverSignals, complete_handover};
 use super::{ConfigArgs, fd_store, report_failure, shutdown, systemd};
 use steerdns_io::admin::backend::AuditContext;
 use steerdns_io::admin::requests::ReloadRequest;
@@ -19,6 +19,7 @@ use steerdns_net::socket_pool::SocketPool;
 use steerdns_server::config::initial_config::load_initial_config;
 use steerdns_server::config::load::make_loader;
 use steerdns_server::handover::environment::find_program_path;
+use steerdns_server::handover::launcher::run_launcher;
 use steerdns_server::handover::new_process::PredecessorProcess;
 use steerdns_server::handover::old_process::SuccessorProcess;
 use steerdns_server::listeners::early_serve::EarlyServeTimer;
@@ -38,6 +39,9 @@ pub(super) struct ServeArgs {
 impl ServeArgs {
     /// Sets up logging, and runs the server until it shuts down.
     pub(super) fn run(self) -> ExitCode {
+        if let Some(status) = run_launcher() {
+            return status;
+        }
         let passed = fd_store::take_passed_descriptors();
         let config = self.config.path();
         // If the file cannot be read, its errors are printed later.
@@ -80,7 +84,8 @@ fn run_server(config: PathBuf, logs: &LogHandle, sockets: &Arc<SocketPool>) -> R
             Ok(Some(successor)) => successor,
             result => break result.map(drop),
         };
-        match complete_handover(server, successor, &config, &loader, &runtime, &mut term, &mut interrupt)? {
+        let signals = HandoverSignals { term: &mut term, interrupt: &mut interrupt, hangup: &mut hangup };
+        match complete_handover(server, successor, &config, &loader, &runtime, signals)? {
             Some(resumed) => server = resumed,
             None => return Ok(()),
         }

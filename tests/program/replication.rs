@@ -184,8 +184,15 @@ fn a_restarted_server_on_a_slow_link_sends_no_nxdomain_and_loses_no_record() {
 
 #[test]
 fn a_handover_denies_no_name_that_a_peer_has_confirmed() {
-    let (_setup, ns1, ns2) = FleetFixture::start_pair(|address| address);
+    let (setup, ns1, ns2) = FleetFixture::start_pair(|address| address);
     update_until_confirmed(&ns1, &["add first 60 A 192.0.2.1"]);
+    // A handover requires a fixed port.
+    ns2.stop();
+    let path = setup.server_path(2, "steerdns.toml");
+    let config = fs::read_to_string(&path).unwrap().replacen("127.0.0.1:0", &free_port().to_string(), 1);
+    fs::write(&path, config).unwrap();
+    let ns2 = setup.start_server(2);
+    wait_until_in_sync(&ns2);
     // Without its peer, the new process waits for 5 s while the old one answers.
     ns1.stop();
     let status = || ns2.query(&TestQuery::new(&qualify_name("absent"), "A")).status();

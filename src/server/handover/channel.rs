@@ -19,8 +19,8 @@ use rustix::net::{
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-/// The environment variable that marks the new process of a handover. It holds the ID of the old process,
-/// which passes the channel as standard input.
+/// The environment variable that marks the new process of a handover. It holds the ID of its parent (the
+/// old process or a launcher), which passes the channel as standard input.
 pub(super) const PREDECESSOR_VARIABLE: &str = "STEERDNS_REPLACES";
 /// The maximum length of a message, in bytes. Only a list of configuration errors comes close.
 const MAX_MESSAGE_BYTES: usize = 1 << 20;

@@ -18,13 +18,15 @@
 //! | --- | --- |
 //! | `channel` | the messages between the two processes |
 //! | `environment` | finds the executable, and detects where a handover cannot work |
-//! | `old_process` | starts and supervises the new process, and suspends, retires or resumes the server |
+//! | `launcher` | starts the new process so that systemd can adopt it |
+//! | `old_process` | supervises the new process, and suspends, retires or resumes the server |
 //! | `new_process` | validates the configuration and takes over |
 //! | `takeover` | starts a server next to the DNS threads of a suspended one |
 //! | `tracker` | accepts the operator's request, and reports and audits the outcome |
 
 mod channel;
 pub mod environment;
+pub mod launcher;
 pub mod new_process;
 pub mod old_process;
 pub(crate) mod takeover;

@@ -1,16 +1,14 @@
 //! The old process's side of a handover: starts the new process, and gives way to it or resumes.
 
-use std::env;
 use std::io;
-use std::os::fd::{AsFd, OwnedFd};
-use std::os::unix::net::UnixStream;
+use std::os::fd::AsFd;
 use std::path::Path;
-use std::process::{Child, Command};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::channel::{HandoverChannel, HandoverMessage, PREDECESSOR_VARIABLE, PredecessorInfo};
+use super::channel::{HandoverChannel, HandoverMessage, PredecessorInfo};
 use super::environment::{find_config_obstacle, find_supervisor_obstacle};
+use super::launcher::SpawnedProcess;
 use super::new_process::{configured_listeners, configured_user};
 use super::takeover::start_next_to_suspended;
 use super::tracker::{HandoverJob, HandoverTracker};
@@ -27,17 +25,15 @@ use steerdns_net::socket_pool::SocketPool;
 /// The maximum time for the new process to read the state directory and start answering. It is short because
 /// the old process no longer runs health checks by then.
 const MAX_START_TIME: Duration = Duration::from_secs(30);
-/// The environment variables that systemd sets for one process only.
-const PER_PROCESS_VARIABLES: [&str; 5] =
-    ["LISTEN_FDS", "LISTEN_FDNAMES", "LISTEN_PID", "LISTEN_PIDFDID", "WATCHDOG_PID"];
 
 /// The new process of a handover, as the old one sees it. It is killed on drop unless it has taken over.
 #[derive(Debug)]
 pub struct SuccessorProcess {
-    child: Child,
+    pid: u32,
+    /// `None` once the process has been killed or has taken over.
+    process: Option<SpawnedProcess>,
     channel: HandoverChannel,
     job: HandoverJob,
-    has_taken_over: bool,
 }
 
 /// A server that has released its state directory, and only answers queries from its last snapshot.
@@ -104,9 +100,11 @@ impl SuspendedServer {
     }
 
     /// Leaves all queries to the new process, `successor`, and finishes the responses in progress. This
-    /// process must then exit.
-    pub fn retire(self, mut successor: SuccessorProcess) {
-        successor.has_taken_over = true;
+    /// process must then exit. `announce` receives the PID of the new process after systemd has adopted that
+    /// process, and before it acts as the main process.
+    pub fn retire(self, mut successor: SuccessorProcess, announce: impl FnOnce(u32)) {
+        drop(successor.process.take());
+        announce(successor.pid);
         let _ = successor.channel.send(&HandoverMessage::Commit);
         tracing::info!(target: "steerdns::server::handover", "handed over to process {}", successor.pid());
         self.stop();
@@ -142,7 +140,7 @@ impl SuspendedServer {
 impl SuccessorProcess {
     /// Returns the PID of the new server process that is to replace this one.
     pub fn pid(&self) -> u32 {
-        self.child.id()
+        self.pid
     }
 
     /// Kills the new process and waits until it is gone. Returns the handover request that it was started
@@ -169,16 +167,16 @@ impl SuccessorProcess {
             from: job.audit.actor.origin.clone(),
             params: job.audit.params.clone(),
         }));
-        let (child, channel) = spawn_with_channel(program)
+        let (process, channel) = SpawnedProcess::spawn(program)
             .map_err(|error| format!("cannot run `{}`: {error}", program.display()))?;
         tracing::info!(
             target: "steerdns::server::handover",
             "started `{}` as process {} to replace this process",
             program.display(),
-            child.id()
+            process.pid()
         );
         let timeout = job.timeout;
-        let mut successor = SuccessorProcess { child, channel, job, has_taken_over: false };
+        let mut successor = SuccessorProcess { pid: process.pid(), process: Some(process), channel, job };
         let send_prepare = move |channel: &HandoverChannel| channel.send(&prepare);
         match successor.exchange(send_prepare, timeout, "load the configuration").await? {
             HandoverMessage::Loaded => Ok(successor),
@@ -215,10 +213,7 @@ impl SuccessorProcess {
                 Err(format!("the new process sent an invalid message: {error}"))
             }
             Err(_) => {
-                // The signal does not change the status of a process that is already exiting.
-                let _ = self.child.kill();
-                let status =
-                    self.child.wait().map_or_else(|error| error.to_string(), |status| status.to_string());
+                let status = self.process.take().map(SpawnedProcess::kill).unwrap_or_default();
                 Err(format!("the new process exited ({status}) before it could {task}; see the server log"))
             }
         }
@@ -228,25 +223,11 @@ impl SuccessorProcess {
 impl Drop for SuccessorProcess {
     /// Kills the new process of a handover unless it has taken over, and closes the connection to it.
     fn drop(&mut self) {
-        if !self.has_taken_over {
-            let _ = self.child.kill();
-            let _ = self.child.wait();
+        if let Some(process) = self.process.take() {
+            process.kill();
         }
         self.channel.close();
     }
-}
-
-/// Starts the executable at `program` with this process's arguments, as the new process of a handover.
-/// Returns the process and the connection to it.
-fn spawn_with_channel(program: &Path) -> io::Result<(Child, HandoverChannel)> {
-    let (ours, theirs) = UnixStream::pair()?;
-    let mut command = Command::new(program);
-    command.args(env::args_os().skip(1)).stdin(OwnedFd::from(theirs));
-    command.env(PREDECESSOR_VARIABLE, std::process::id().to_string());
-    for name in PER_PROCESS_VARIABLES {
-        command.env_remove(name);
-    }
-    Ok((command.spawn()?, HandoverChannel::new(ours)))
 }
 
 /// Returns the message that tells the operator that the handover to a new server process failed for `reason`,

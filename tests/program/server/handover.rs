@@ -30,7 +30,7 @@ const ZONE_PATH: &str = "zones/live.example.com.zone";
 const EXIT_UNSUPPORTED: i32 = 3;
 
 /// A process that has taken over, killed on drop.
-struct TakenOverProcess(u64);
+pub(crate) struct TakenOverProcess(u64);
 
 impl Drop for TakenOverProcess {
     /// Kills the server process, which is not a child of the test.
@@ -95,7 +95,7 @@ fn start_server(fixture: &ServerFixture, variables: &[(&str, &str)]) -> ServerPr
 }
 
 /// Runs `steerdns replace`, which must succeed, and returns the new process.
-fn replace(server: &ServerProcess) -> TakenOverProcess {
+pub(crate) fn replace(server: &ServerProcess) -> TakenOverProcess {
     let output = server.cli_stdout(&["replace", "--reason", "new release", "--format", "json"]);
     TakenOverProcess(serde_json::from_str::<Value>(&output).unwrap()["pid"].as_u64().unwrap())
 }
@@ -124,6 +124,11 @@ fn add_name(server: &ServerProcess, label: &str) -> bool {
 /// Returns whether the server has records of type `qtype` for `name`.
 fn has_records(server: &ServerProcess, name: &str, qtype: &str) -> bool {
     !server.query(&TestQuery::new(name, qtype)).answers().is_empty()
+}
+
+fn read_parent_pid(pid: &str) -> Option<String> {
+    let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
+    status.lines().find_map(|line| Some(line.strip_prefix("PPid:")?.trim().to_owned()))
 }
 
 /// Runs `action` while one thread sends queries and another sends UPDATEs. Checks that every query is
@@ -249,16 +254,66 @@ fn old_process_resumes_if_the_new_one_crashes_after_getting_the_state_directory(
 }
 
 #[test]
+fn sighup_during_a_handover_reaches_the_new_process() {
+    let fixture = create_fixture();
+    let script = r#"#!/bin/sh
+cd "${0%/*}"; trap ': >reloaded' HUP
+exec 3<&0; cat <&3 >received &
+printf '\000\000\000\021{"step":"loaded"}' >&0
+while [ ! -e go ] && [ -e scripted ]; do sleep 0.05; done
+printf '\000\000\000\020{"step":"ready"}' >&0
+while [ -e scripted ]; do sleep 0.05; done
+"#;
+    fixture.write_file("scripted", script);
+    fs::set_permissions(fixture.path("scripted"), Permissions::from_mode(0o755)).unwrap();
+    let mut server = start_server(&fixture, &[]);
+    install_program(&fixture, "scripted");
+    thread::scope(|scope| {
+        scope.spawn(|| server.run_cli(&["replace"]));
+        wait_until("the old process is suspended", || {
+            let received = fs::read(fixture.path("received")).unwrap_or_default();
+            String::from_utf8_lossy(&received).contains("socket_count")
+        });
+        server.send_signal("HUP");
+        fixture.write_file("go", "");
+        wait_until("the new process receives SIGHUP", || fixture.path("reloaded").exists());
+        fs::remove_file(fixture.path("scripted")).unwrap();
+    });
+    assert_eq!(server.wait_for_exit().code(), Some(0));
+}
+
+#[test]
+fn failures_of_the_new_process_are_reported_under_systemd() {
+    let fixture = create_fixture();
+    let server = start_server(&fixture, &[("NOTIFY_SOCKET", fixture.path("notify").to_str().unwrap())]);
+    for (program, timeout, reason) in [
+        ("missing", "2m", "No such file"),
+        ("exits", "2m", "exit status: 7"),
+        ("hangs", "200ms", "within 200ms"),
+        ("crashes", "2m", "exit status: 9"),
+    ] {
+        install_program(&fixture, program);
+        let message = fail_to_replace(&server, &["--timeout", timeout], 1);
+        assert!(message.contains(reason), "{program}: {message}");
+    }
+    assert!(add_name(&server, "afterward"));
+}
+
+#[test]
 fn systemd_learns_the_new_main_process_which_then_pings_the_watchdog() {
     let fixture = create_fixture();
     let path = fixture.path("notify");
     let socket = UnixDatagram::bind(&path).unwrap();
     socket.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
     let (line_tx, lines) = mpsc::channel();
+    let (parent_tx, parents) = mpsc::channel();
     thread::spawn(move || {
         let mut buf = [0; 4096];
         while let Ok(len) = socket.recv(&mut buf) {
             for line in String::from_utf8_lossy(&buf[..len]).lines() {
+                if let Some(pid) = line.strip_prefix("MAINPID=") {
+                    let _ = parent_tx.send(read_parent_pid(pid));
+                }
                 let _ = line_tx.send(line.to_owned());
             }
         }
@@ -267,6 +322,9 @@ fn systemd_learns_the_new_main_process_which_then_pings_the_watchdog() {
     let mut server = start_server(&fixture, &variables);
     let new_process = replace(&server);
     assert_eq!(server.wait_for_exit().code(), Some(0));
+    // systemd does not wait for a main process that still had a parent in the service when it was named.
+    let parent = parents.recv_timeout(TEST_TIMEOUT).unwrap();
+    assert_eq!(parent, read_parent_pid(&new_process.0.to_string()));
     let main_pid = format!("MAINPID={}", new_process.0);
     for expected in ["READY=1", main_pid.as_str(), "FDSTORE=1", "READY=1", "WATCHDOG=1", "WATCHDOG=1"] {
         loop {
