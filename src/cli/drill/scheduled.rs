@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use crate::cli::monitor::alert::send_test_alert;
+use crate::cli::monitor::alert::{send_test_alert, warn_if_not_loaded};
 use crate::cli::monitor::report::{HistoryCollection, read_server_config};
 use crate::cli::monitor::report_period::{ParsedPeriod, parse_period};
 use crate::cli::report_failure;
@@ -143,6 +143,8 @@ fn send_test_alerts(server: &ControlClient) -> Result<Vec<AlertTestResult>, Stri
             config.display()
         ));
     }
+    let names: Vec<&str> = alerting.receivers.values().map(|receiver| &*receiver.name).collect();
+    warn_if_not_loaded(config, &server.state, &names);
     let notifiers = alerting
         .receivers
         .values()

@@ -1,9 +1,12 @@
 //! `steerdns alert`: sends test alerts to the configured receivers.
+#![allow(clippy::disallowed_methods)] // I/O layer: uses timers and reads file times.
 
+use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
+use std::time::Duration;
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::status::OutputFormat;
 use crate::cli::{ConfigArgs, print_stdout, report_failure};
@@ -11,9 +14,15 @@ use steerdns_config::diagnostic::render;
 use steerdns_config::text::wording::{closest_match, format_list};
 use steerdns_core::observability::alert::message;
 use steerdns_core::observability::alert::receiver::AlertReceiver;
+use steerdns_io::admin::control;
 use steerdns_io::clock::unix_now;
 use steerdns_io::load;
 use steerdns_io::notifier::{NotifyDestination, deliver_notification};
+
+/// How long to wait for a running server, which the test does not require.
+const SERVER_TIMEOUT: Duration = Duration::from_secs(5);
+/// A metric that the server exports for every receiver that it has loaded.
+const NOTIFICATIONS_METRIC: &str = "steerdns_alert_notifications_total";
 
 /// Test alert delivery
 #[derive(Debug, clap::Args)]
@@ -81,17 +90,47 @@ impl AlertTestArgs {
             return Err(format!("unknown receiver `{name}` ({hint})"));
         }
         let mut all_accepted = true;
-        for receiver in receivers
-            .iter()
-            .filter(|receiver| self.receiver.as_deref().is_none_or(|name| name == &*receiver.name))
-        {
+        let tested = self.receiver.as_deref().map_or(names, |name| vec![name]);
+        for receiver in receivers.iter().filter(|receiver| tested.contains(&&*receiver.name)) {
             for notifier in NotifyDestination::for_receiver(receiver, &server.name()) {
                 let failure = crate::cli::block_on(send_test_alert(&notifier))?;
                 all_accepted &= failure.is_none();
                 print_stdout(format_test_result(&notifier, failure, self.format));
             }
         }
+        warn_if_not_loaded(config, &server.state, &tested);
         Ok(all_accepted)
+    }
+}
+
+/// Prints a warning if a server is running in `state_dir` without one of the tested `receivers`, or with
+/// settings that are older than the file `config`.
+pub(crate) fn warn_if_not_loaded(config: &Path, state_dir: &Path, receivers: &[&str]) {
+    let socket = control::socket_path(state_dir);
+    let get = |path: &str| {
+        let reply = control::call_server(&socket, "GET", path, String::new());
+        crate::cli::block_on(async { tokio::time::timeout(SERVER_TIMEOUT, reply).await }).ok()?.ok()?.ok()
+    };
+    let Some(metrics) = get("/metrics") else { return };
+    let is_loaded = |name: &str| metrics.contains(&format!("{NOTIFICATIONS_METRIC}{{receiver=\"{name}\""));
+    let missing: Vec<_> = receivers.iter().filter(|name| !is_loaded(name)).collect();
+    for name in &missing {
+        eprintln!(
+            "steerdns: warning: the running server has not loaded receiver `{name}` and sends it no alerts; \
+             run `steerdns reload`"
+        );
+    }
+    let is_file_newer = || {
+        let status: Value = serde_json::from_str(&get("/status")?).ok()?;
+        let file_age = config.metadata().ok()?.modified().ok()?.elapsed().ok()?;
+        Some(file_age.as_secs() < status["loaded_s_ago"].as_u64()?)
+    };
+    if missing.is_empty() && is_file_newer() == Some(true) {
+        eprintln!(
+            "steerdns: warning: `{}` changed after the running server loaded it, so the server may use \
+             different receiver settings; run `steerdns reload`",
+            config.display()
+        );
     }
 }
 

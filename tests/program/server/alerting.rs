@@ -259,6 +259,29 @@ fn a_test_alert_carries_the_token_and_the_response_is_reported() {
 }
 
 #[test]
+fn a_test_alert_warns_until_the_running_server_has_loaded_the_receiver() {
+    let (fixture, hook) = (fixture_with_receivers(""), MockWebhook::start(&[]));
+    let server = fixture.start_warm_server();
+    let configure = |extra: &str| {
+        let receiver = webhook_config("oncall", &hook, extra);
+        fixture.write_file("steerdns.toml", &format!("{SERVER_TOML}{TIMING}{receiver}"));
+    };
+    let warnings = || {
+        let output = server.run_cli(&["alert", "test"]);
+        assert!(output.status.success());
+        String::from_utf8(output.stderr).unwrap()
+    };
+    configure("");
+    assert!(warnings().contains("has not loaded receiver `oncall`"));
+    server.cli_stdout(&["reload"]);
+    wait_until("the warning is gone", || warnings().is_empty());
+    wait_until("a changed receiver causes a warning", || {
+        configure("severity = \"critical\"");
+        warnings().contains("changed after the running server loaded it")
+    });
+}
+
+#[test]
 fn a_rejected_or_full_mailbox_does_not_affect_others_or_cause_duplicates() {
     let smtp_server = MockSmtpServer::start(&[
         ("gone@example.com", &["550 no such mailbox"]),
