@@ -197,6 +197,8 @@ fn only_an_operate_token_in_the_form_authorizes_a_change() {
     for token in ["", "guessed", READ_TOKEN] {
         let fields = format!("{DRAIN_SIN}&token={token}");
         send(&server, "POST /action", &logged_in, &fields).assert_page(403, &["value=\"new kernel\""]);
+        let misplaced = format!("action=drain&target=sin&why={OPERATE_TOKEN}&token={token}");
+        send(&server, "POST /action", &logged_in, &misplaced).assert_page(403, &["<form"]);
         let anonymous = send(&server, "POST /action", SAME_ORIGIN, &fields);
         assert!(anonymous.status == 403 && !anonymous.body.contains("<form"), "{anonymous:?}");
     }

@@ -216,7 +216,11 @@ fn confirm_drill(preview: &DrillDescription, length: &str) -> Result<bool, Strin
     let _ = io::stderr().flush();
     let mut line = String::new();
     io::stdin().lock().read_line(&mut line).map_err(|error| error.to_string())?;
-    Ok(line.trim() == "yes")
+    Ok(is_yes(&line))
+}
+
+fn is_yes(answer: &str) -> bool {
+    matches!(answer.trim().to_ascii_lowercase().as_str(), "y" | "yes")
 }
 
 /// Returns whether a live drill's effects are over: every address that left the DNS answers is back, and
@@ -354,6 +358,12 @@ impl DrillMonitor {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn prompt_accepts_y_and_yes() {
+        assert!(["y\n", "Y\n", "yes\n", " Yes\n"].into_iter().all(is_yes));
+        assert!(!["", "\n", "n\n", "no\n", "yesterday\n"].into_iter().any(is_yes));
+    }
 
     #[test]
     fn drill_fails_if_no_answer_ever_contained_its_nodes() {

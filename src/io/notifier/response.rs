@@ -132,7 +132,7 @@ fn classify_error_code(json: &Value) -> Option<RejectionCause> {
     if let Some(code) = parse_error_code(&json["errcode"]) {
         return match code {
             // DingTalk. The same code is used for a missing keyword and a wrong signature.
-            130101 | 410100 => Some(RejectionCause::RateLimited(MAX_RETRY_AFTER)),
+            130101 | 410100 | 660026 => Some(RejectionCause::RateLimited(MAX_RETRY_AFTER)),
             310000 if field_contains("errmsg", "keyword") || field_contains("errmsg", "关键词") => {
                 Some(RejectionCause::Message)
             }
@@ -206,6 +206,7 @@ mod tests {
             (200, r#"{"errcode": 310000, "errmsg": "sign not match"}"#, "retried"),
             (200, r#"{"errcode": 310000, "errmsg": "keywords not in content"}"#, "dropped"),
             (200, r#"{"errcode": 130101, "errmsg": "send too fast"}"#, "600s"),
+            (200, r#"{"errcode": 660026, "errmsg": "sending too many messages per minute"}"#, "600s"),
             (200, r#"{"errcode": "45009", "errmsg": "api freq out of limit"}"#, "60s"),
             (200, r#"{"errcode": 40058, "errmsg": "exceed max length"}"#, "dropped"),
             (200, r#"{"errcode": 7, "errmsg": "no"}"#, "unexplained"),

@@ -36,6 +36,8 @@ use steerdns_core::base::lock::lock_ignore_poison;
 
 /// How many results of recent actions are stored. A browser fetches each one immediately.
 const MAX_STORED_RESULTS: usize = 32;
+/// The length of the shortest token that the configuration accepts.
+const MIN_TOKEN_LEN: usize = 16;
 
 /// What the handlers of `/action` share.
 struct ActionState {
@@ -122,6 +124,10 @@ async fn post_action(
         Err(rejection) => rejection,
     };
     let FormRejection { mut error, is_authorized, is_conflict } = rejection;
+    // Comparing the reason with the real tokens would let a client test guesses without the rate limit.
+    if !is_authorized && may_contain_token(&form.reason) {
+        form.reason.clear();
+    }
     if error.status == StatusCode::UNAUTHORIZED {
         // Status 401 would make the browser discard the password with which it reads the dashboard.
         error.status = StatusCode::FORBIDDEN;
@@ -171,6 +177,10 @@ async fn submit_form(
             }
         };
     Ok(ActionResult { action: form.action, target: form.target.clone(), outcome, is_saved })
+}
+
+fn may_contain_token(text: &str) -> bool {
+    text.as_bytes().split(|byte| !byte.is_ascii_graphic()).any(|word| word.len() >= MIN_TOKEN_LEN)
 }
 
 /// Converts the dashboard's `form` for draining nodes or clearing their override to the body of the
