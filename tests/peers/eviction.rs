@@ -3,9 +3,10 @@
 
 use std::cell::RefCell;
 use std::fs;
-use std::io::Write;
-use std::net::SocketAddr;
+use std::io::{BufRead, BufReader, Write};
+use std::net::{SocketAddr, TcpListener};
 use std::process::{Command, Output, Stdio};
+use std::thread;
 
 use serde_json::json;
 
@@ -177,9 +178,34 @@ fn script_deletes_the_clients_of_srs() {
     });
     let url = api_url(srs.address);
     assert_evicts(&["--viewers", "srs", &url], &[], 2);
-    assert_eq!(request_lines(&srs)[1..], ["DELETE /api/v1/clients/a%20b", "DELETE /api/v1/clients/gone"]);
+    let mut deletions = request_lines(&srs).split_off(1);
+    deletions.sort();
+    assert_eq!(deletions, ["DELETE /api/v1/clients/a%20b", "DELETE /api/v1/clients/gone"]);
     assert_evicts(&["srs", &url], &[], 3);
-    assert_eq!(request_lines(&srs)[4], "DELETE /api/v1/clients/encoder");
+    assert!(request_lines(&srs).contains(&"DELETE /api/v1/clients/encoder".to_owned()));
+}
+
+#[test]
+fn script_overlaps_its_requests() {
+    const CLIENTS: usize = 20;
+    if !are_installed(&SCRIPT_DEPENDENCIES) {
+        return;
+    }
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = api_url(listener.local_addr().unwrap());
+    thread::spawn(move || {
+        let clients: Vec<_> = (0..CLIENTS).map(|id| json!({ "id": id.to_string() })).collect();
+        for (count, body) in [(1, json!({ "code": 0, "clients": clients })), (CLIENTS, json!({ "code": 0 }))]
+        {
+            // No deletion gets a response until all of them have arrived.
+            let streams: Vec<_> = listener.incoming().take(count).map(Result::unwrap).collect();
+            for mut stream in streams {
+                BufReader::new(&stream).lines().map_while(Result::ok).find(String::is_empty);
+                stream.write_all(format!("HTTP/1.0 200 OK\r\n\r\n{body}").as_bytes()).unwrap();
+            }
+        }
+    });
+    assert_evicts(&["srs", &url], &[], CLIENTS);
 }
 
 #[test]
@@ -190,10 +216,15 @@ fn script_kicks_the_sessions_of_zlmediakit() {
     let zlmediakit = MockWebhook::with_handler(|request| {
         let response = match request.head.split([' ', '?']).nth(1).unwrap() {
             _ if request.body != "secret=a%26b" => json!({ "code": -100, "msg": "Incorrect secret" }),
-            "/index/api/getAllSession" => json!({ "code": 0, "data": [{ "id": "1-10" }, { "id": "2-11" }] }),
+            "/index/api/getAllSession" => json!({ "code": 0, "data": [
+                { "id": "1-10", "typeid": "mediakit::RtmpSession" },
+                { "id": "2-11", "typeid": "mediakit::RtmpSession" },
+                { "id": "3-12", "typeid": "mediakit::RtpSession" },
+            ] }),
             "/index/api/getMediaList" => {
                 let published = json!({ "originSock": { "identifier": "1-10" } });
-                json!({ "code": 0, "data": [published, { "originSock": null }] })
+                let rtp = json!({ "originSock": { "identifier": "camera" } });
+                json!({ "code": 0, "data": [published, rtp, { "originSock": null }] })
             }
             "/index/api/kick_session" => json!({ "code": 0 }),
             "/index/api/kick_sessions" => json!({ "code": 0, "count_hit": 2 }),
