@@ -130,13 +130,9 @@ pub(crate) fn build_zone_versions(
     let plan = std::mem::take(&mut loaded.plan);
     loaded.plan =
         attach_zone_versions(plan, &previous_version, &stored_checkpoint, Instant::now(), unix_secs());
-    // A dynamic zone gets its first version later, and its serial must not go backward in the meantime.
-    for zone in loaded
-        .plan
-        .served_zones
-        .iter_mut()
-        .filter(|zone| zone.dynamic.is_some() && zone.has_generated_serials())
-    {
+    // A zone with dynamic records or an inventory gets its first version later, and its serial must not go
+    // backward in the meantime.
+    for zone in loaded.plan.served_zones.iter_mut().filter(|zone| zone.has_generated_serials()) {
         zone.initial_serial = Some(initial_serial(zone.serial, stored_checkpoint(&zone.origin), unix_secs()));
     }
     let mut warnings = Vec::new();
@@ -280,7 +276,7 @@ fn build_due_versions(
                     now,
                     now_secs,
                 ),
-                // The zone has no version yet, because it is dynamic or its keys were unusable.
+                // The zone has no version yet, because it was incomplete or its keys were unusable.
                 None => build_first_version(
                     source,
                     &all_up,
