@@ -81,7 +81,6 @@ fn kustomize_renders_valid_manifests_for_each_variant() {
         "kind: PodDisruptionBudget",
         "podManagementPolicy: Parallel",
         "publishNotReadyAddresses: true",
-        "dnsPolicy: ClusterFirst",
         "ca_key_file",
     ] {
         assert!(fleet.contains(only_fleet) && !balanced.contains(only_fleet), "{only_fleet}");
@@ -89,6 +88,8 @@ fn kustomize_renders_valid_manifests_for_each_variant() {
     for inherited in ["externalTrafficPolicy: Local", "enforce: restricted", "live.example.com.zone"] {
         assert!(fleet.contains(inherited), "{inherited}");
     }
+    assert!(fleet.contains("dnsPolicy: ClusterFirst\n") && balanced.contains("dnsPolicy: ClusterFirst\n"));
+    assert!(on_hosts.contains("dnsPolicy: ClusterFirstWithHostNet\n"));
     assert!(!fleet.contains("kind: DaemonSet") && !fleet.contains("emptyDir"));
     for only_balanced in
         ["externalTrafficPolicy: Local", "enforce: restricted", "runAsNonRoot: true", "0.0.0.0:5300"]

@@ -48,6 +48,7 @@ patches:
         template:
           spec:
             hostNetwork: true
+            dnsPolicy: ClusterFirstWithHostNet
             nodeSelector:
               steerdns: ""
             securityContext:

@@ -20,8 +20,8 @@ spec:
         prometheus.io/port: "9353"
     spec:
       automountServiceAccountToken: false
-      # steerdns must not depend on the cluster's own DNS.
-      dnsPolicy: Default
+      # Lets a `dns` inventory name a Service. Answering queries does not depend on the cluster's DNS.
+      dnsPolicy: ClusterFirst
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532

@@ -17,6 +17,8 @@ use steerdns_core::topology::node_list::{InventoryEntry, NAME_LABEL, WEIGHT_LABE
 /// The maximum number of targets in a list. A cluster has far fewer addresses, but each may be listed with
 /// several ports.
 const MAX_TARGETS: usize = 4096;
+/// The maximum number of values in a YAML list. A list of 1 MiB can have more only through aliases or filler.
+const MAX_YAML_VALUES: usize = 250_000;
 /// The maximum length of a label that steerdns reads, which is copied for each target of its group.
 const MAX_LABEL_BYTES: usize = 255;
 /// The error for a document without content. A failed or unfinished write looks the same, so it does not
@@ -32,29 +34,47 @@ pub enum TargetListSyntax {
     Yaml,
 }
 
+/// The targets that an inventory lists.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TargetList {
+    /// The usable targets.
+    pub entries: Vec<InventoryEntry>,
+    /// Why each of the other targets is unusable.
+    pub skipped: Vec<String>,
+}
+
 /// Parses a list of target groups in the format of Prometheus's `http_sd` and `file_sd`, and returns one
-/// entry for each target. Ignores a UTF-8 byte order mark, and the labels of other programs.
+/// entry for each valid target. Ignores a UTF-8 byte order mark, and the labels of other programs.
 ///
 /// # Errors
-/// Returns a one-line message if any part of the document is invalid.
-pub fn parse_target_groups(bytes: &[u8], syntax: TargetListSyntax) -> Result<Vec<InventoryEntry>, String> {
+/// Returns a one-line message if the structure of the document is invalid, or if all of its targets are.
+pub fn parse_target_groups(bytes: &[u8], syntax: TargetListSyntax) -> Result<TargetList, String> {
     let document = parse_document(decode_text(bytes)?, syntax)?;
     let groups = match &document.content {
         SourceContent::List(groups) => groups,
         // Go encodes an empty slice as `null`, and Prometheus accepts that.
-        SourceContent::Null if syntax == TargetListSyntax::Json => return Ok(Vec::new()),
+        SourceContent::Null if syntax == TargetListSyntax::Json => return Ok(TargetList::default()),
         SourceContent::Null => return Err(NO_CONTENT.into()),
         SourceContent::Table(_) => return Err("expected a list of target groups, found an object".into()),
         SourceContent::Scalar(_) => return Err("expected a list of target groups, found plain text".into()),
     };
-    let mut entries = Vec::new();
+    let mut list = TargetList::default();
     for (number, group) in (1..).zip(groups) {
-        entries.extend(parse_group(group).map_err(|error| format!("{error} (target group {number})"))?);
-        if entries.len() > MAX_TARGETS {
+        let locate = |error: String| format!("{error} (target group {number})");
+        for target in parse_group(group).map_err(locate)? {
+            match target {
+                Ok(entry) => list.entries.push(entry),
+                Err(reason) => list.skipped.push(locate(reason)),
+            }
+        }
+        if list.entries.len() + list.skipped.len() > MAX_TARGETS {
             return Err(format!("the list has more than {MAX_TARGETS} targets"));
         }
     }
-    Ok(entries)
+    match list.skipped.first() {
+        Some(reason) if list.entries.is_empty() => Err(reason.clone()),
+        _ => Ok(list),
+    }
 }
 
 /// Returns `bytes`, a list of Prometheus target groups, as UTF-8 text without a byte order mark. The error
@@ -90,16 +110,16 @@ fn parse_document(text: &str, syntax: TargetListSyntax) -> Result<SourceValue, S
     if content.skip(1).any(|line| line.starts_with("---")) {
         return Err("expected one YAML document, found several".into());
     }
-    yaml::parse_single_document(&source).map_err(|diagnostic| {
+    yaml::parse_single_document_with_limit(&source, MAX_YAML_VALUES).map_err(|diagnostic| {
         let offset = diagnostic.span.map_or(0, |span| span.range.start);
         let line = 1 + text.bytes().take(offset).filter(|byte| *byte == b'\n').count();
         format!("{} at line {line}", diagnostic.message)
     })
 }
 
-/// Returns an entry for each target of one Prometheus target group, with the group's node name and weight.
+/// Returns an entry or an error for each target of one target group, with the group's node name and weight.
 /// Unknown keys are errors, as in Prometheus, so that another API's response is not taken for an empty list.
-fn parse_group(group: &SourceValue) -> Result<Vec<InventoryEntry>, String> {
+fn parse_group(group: &SourceValue) -> Result<Vec<Result<InventoryEntry, String>>, String> {
     let SourceContent::Table(keys) = &group.content else {
         return Err("expected an object with `targets` and `labels`".into());
     };
@@ -125,7 +145,7 @@ fn parse_group(group: &SourceValue) -> Result<Vec<InventoryEntry>, String> {
         Ok(InventoryEntry { ip, port, name: name.clone(), weight: weight.clone() })
     };
     // One more than the limit is enough for the caller to reject the list.
-    targets.iter().take(MAX_TARGETS + 1).map(parse_entry).collect()
+    Ok(targets.iter().take(MAX_TARGETS + 1).map(parse_entry).collect())
 }
 
 /// Returns the value of the label `name` in a Prometheus target group, or `None` if it is not set.
@@ -187,13 +207,14 @@ mod tests {
             weight: Some("3".into()),
             ..entry(ip, Some(443))
         };
-        let expected = vec![
+        let entries = vec![
             labeled("192.0.2.1"),
             labeled("2001:db8::1"),
             entry("192.0.2.2", None),
             entry("2001:db8::2", None),
             entry("2001:db8::3", None),
         ];
+        let expected = TargetList { entries, skipped: Vec::new() };
         for (text, syntax) in [(json, Json), (json, Yaml), (yaml, Yaml)] {
             for text in [text.to_owned(), format!("\u{feff}{}", text.replace('\n', "\r\n"))] {
                 assert_eq!(parse_target_groups(text.as_bytes(), syntax), Ok(expected.clone()), "{text}");
@@ -204,9 +225,9 @@ mod tests {
     #[test]
     fn explicitly_empty_lists_have_no_entries() {
         for text in ["[]", "null", r#"[{"targets": []}]"#, r#"[{"targets": null, "labels": {}}]"#] {
-            assert_eq!(parse_target_groups(text.as_bytes(), Json), Ok(Vec::new()), "{text}");
+            assert_eq!(parse_target_groups(text.as_bytes(), Json), Ok(TargetList::default()), "{text}");
         }
-        assert_eq!(parse_target_groups(b"[]\n", Yaml), Ok(Vec::new()));
+        assert_eq!(parse_target_groups(b"[]\n", Yaml), Ok(TargetList::default()));
     }
 
     #[test]

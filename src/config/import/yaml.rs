@@ -1,5 +1,6 @@
 //! Parses YAML, and JSON as a subset of it (YAML 1.2 §1.3), so that diagnostics for both have a line number.
 
+use std::cell::Cell;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -11,20 +12,27 @@ use super::value::{MAX_NESTING_DEPTH, SourceContent, SourceEntry, SourceValue};
 use crate::diagnostic::{Diagnostic, SourceFile, SourceSpan};
 use crate::text::wording::format_value;
 
-/// The maximum number of values in a file, enough for 100,000 records. Each alias counts all values of its
-/// anchor.
+/// The maximum number of values in a file and its includes, enough for 100,000 records.
 const MAX_VALUES: usize = 2_000_000;
 /// Each run of this many bytes in a scalar counts as one more value.
 const SCALAR_BYTES_PER_VALUE: usize = 256;
 
 /// Parses the first document in `source`. The error points to the invalid YAML.
 pub(super) fn parse_first_document(source: &Arc<SourceFile>) -> Result<SourceValue, Diagnostic> {
-    parse_document(source, None, 0)
+    parse_document(source, None, 0, &ValueBudget::new(MAX_VALUES))
 }
 
 /// Parses a JSON or YAML file into a tree of values, and fails if a second JSON value follows the first.
 /// Tools can write several in a row, and all but the first would be lost.
 pub(super) fn parse_single_document(source: &Arc<SourceFile>) -> Result<SourceValue, Diagnostic> {
+    parse_single_document_with_limit(source, MAX_VALUES)
+}
+
+/// Like [`parse_single_document`], but fails if the file expands to more than `max_values` values.
+pub(super) fn parse_single_document_with_limit(
+    source: &Arc<SourceFile>,
+    max_values: usize,
+) -> Result<SourceValue, Diagnostic> {
     let mut values = serde_json::Deserializer::from_str(&source.text).into_iter::<serde::de::IgnoredAny>();
     if values.next().is_some_and(|first| first.is_ok()) {
         let end = source.text.len() - source.text[values.byte_offset()..].trim_start().len();
@@ -39,7 +47,7 @@ pub(super) fn parse_single_document(source: &Arc<SourceFile>) -> Result<SourceVa
             ));
         }
     }
-    parse_first_document(source)
+    parse_document(source, None, 0, &ValueBudget::new(max_values))
 }
 
 /// Parses the first document of an octoDNS file, replacing `!include path` with the contents of that file.
@@ -47,7 +55,7 @@ pub(super) fn parse_with_includes(
     source: &Arc<SourceFile>,
     loader: &ImportFileLoader<'_>,
 ) -> Result<SourceValue, Diagnostic> {
-    parse_document(source, Some(loader), 0)
+    parse_document(source, Some(loader), 0, &ValueBudget::new(MAX_VALUES))
 }
 
 /// Parses the first YAML document in `source`. `loader` enables `!include`, and `depth` counts the includes
@@ -57,9 +65,10 @@ fn parse_document(
     source: &Arc<SourceFile>,
     loader: Option<&ImportFileLoader<'_>>,
     depth: usize,
+    budget: &ValueBudget,
 ) -> Result<SourceValue, Diagnostic> {
     let spans = YamlSpanMapper::new(source);
-    let mut parser = YamlParser { spans, anchors: Vec::new(), value_count: 0, loader, include_depth: depth };
+    let mut parser = YamlParser { spans, anchors: Vec::new(), budget, loader, include_depth: depth };
     // Windows editors start files with a byte order mark. Replacing it with a newline preserves the offsets.
     let without_bom = source.text.strip_prefix('\u{feff}').map(|text| format!("\n{text}"));
     let mut events = Parser::new_from_str(without_bom.as_deref().unwrap_or(&source.text));
@@ -74,11 +83,42 @@ fn parse_document(
 
 type YamlEvents<'t> = Parser<'t, saphyr_parser::StrInput<'t>>;
 
+/// Limits the values in memory: those of the tree, with aliases and includes expanded, and the copy that the
+/// parser keeps of each anchor.
+struct ValueBudget {
+    max: usize,
+    in_tree: Cell<usize>,
+    in_anchors: Cell<usize>,
+}
+
+impl ValueBudget {
+    fn new(max: usize) -> ValueBudget {
+        ValueBudget { max, in_tree: Cell::new(0), in_anchors: Cell::new(0) }
+    }
+
+    fn add_to_tree(&self, count: usize, span: &SourceSpan) -> Result<(), Diagnostic> {
+        self.in_tree.set(self.in_tree.get() + count);
+        self.check_limit(span)
+    }
+
+    fn add_to_anchors(&self, count: usize, span: &SourceSpan) -> Result<(), Diagnostic> {
+        self.in_anchors.set(self.in_anchors.get() + count);
+        self.check_limit(span)
+    }
+
+    fn check_limit(&self, span: &SourceSpan) -> Result<(), Diagnostic> {
+        if self.in_tree.get() + self.in_anchors.get() <= self.max {
+            return Ok(());
+        }
+        Err(Diagnostic::error(span.clone(), format!("the file expands to more than {} values", self.max)))
+    }
+}
+
 struct YamlParser<'s> {
     spans: YamlSpanMapper<'s>,
     /// The anchors (`&name`): the parser's ID, the value, and the number of values in it.
     anchors: Vec<(usize, SourceValue, usize)>,
-    value_count: usize,
+    budget: &'s ValueBudget,
     /// Loads the files that `!include` names. If `None`, the tag is ignored.
     loader: Option<&'s ImportFileLoader<'s>>,
     /// The number of includes that led to this file.
@@ -117,11 +157,8 @@ impl<'s> YamlParser<'s> {
                 format!("lists and tables are nested more than {MAX_NESTING_DEPTH} levels deep"),
             ));
         }
-        let before = self.value_count;
-        self.value_count += 1;
-        if self.value_count > MAX_VALUES {
-            return Err(Diagnostic::error(span, format!("the file contains more than {MAX_VALUES} values")));
-        }
+        let before = self.budget.in_tree.get();
+        self.budget.add_to_tree(1, &span)?;
         let (content, anchor) = match event {
             Event::Scalar(path, _, anchor, Some(tag)) if tag.suffix == "include" && self.loader.is_some() => {
                 (self.parse_include(&path, &span)?.content, anchor)
@@ -130,7 +167,7 @@ impl<'s> YamlParser<'s> {
                 let is_null = style == saphyr_parser::ScalarStyle::Plain
                     && matches!(&*text, "" | "~" | "null" | "Null" | "NULL");
                 // Keeps aliases of a long scalar from exhausting memory.
-                self.value_count += text.len() / SCALAR_BYTES_PER_VALUE;
+                self.budget.add_to_tree(text.len() / SCALAR_BYTES_PER_VALUE, &span)?;
                 (if is_null { SourceContent::Null } else { SourceContent::Scalar(text.into_owned()) }, anchor)
             }
             Event::Alias(anchor) => {
@@ -138,13 +175,7 @@ impl<'s> YamlParser<'s> {
                 let Some((_, value, count)) = anchored else {
                     return Err(Diagnostic::error(span, "alias refers to an undefined anchor"));
                 };
-                self.value_count += count;
-                if self.value_count > MAX_VALUES {
-                    return Err(Diagnostic::error(
-                        span,
-                        format!("the file contains more than {MAX_VALUES} values"),
-                    ));
-                }
+                self.budget.add_to_tree(*count, &span)?;
                 return Ok(value.unread_copy());
             }
             Event::SequenceStart(anchor, _) => {
@@ -166,7 +197,9 @@ impl<'s> YamlParser<'s> {
         };
         let value = SourceValue::new(span, content);
         if anchor != 0 {
-            self.anchors.push((anchor, value.clone(), self.value_count - before));
+            let count = self.budget.in_tree.get() - before;
+            self.budget.add_to_anchors(count, &value.span)?;
+            self.anchors.push((anchor, value.clone(), count));
         }
         Ok(value)
     }
@@ -184,7 +217,7 @@ impl<'s> YamlParser<'s> {
                 format!("includes are nested more than {MAX_NESTING_DEPTH} levels deep"),
             ));
         }
-        parse_document(&loaded, self.loader, self.include_depth + 1)
+        parse_document(&loaded, self.loader, self.include_depth + 1, self.budget)
     }
 
     /// Parses the entries of a mapping after its start event, and applies merge keys.

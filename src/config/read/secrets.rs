@@ -10,6 +10,8 @@ use steerdns_core::dns::wire::name::Name;
 const KEY_BYTES_MIN: usize = 16;
 /// The maximum length of a key's secret or a token.
 const KEY_BYTES_MAX: usize = 1024;
+/// The maximum length of a token that another service issues. JSON Web Tokens often exceed 1 KiB.
+const BEARER_TOKEN_BYTES_MAX: usize = 8192;
 /// The maximum number of cookie secrets. Rotation needs only three: the current, previous and next secret.
 const COOKIE_SECRETS_MAX: usize = 8;
 
@@ -159,9 +161,18 @@ pub(crate) fn parse_admin_token(bytes: &[u8]) -> Result<String, String> {
 /// Parses the `key_file` of a health check, which holds the secret that replaces `${KEY}` in its requests:
 /// one word of visible ASCII. There is no minimum length, because the media server determines it.
 pub(crate) fn parse_check_key(bytes: &[u8]) -> Result<String, String> {
+    parse_ascii_word(bytes, KEY_BYTES_MAX)
+}
+
+/// Parses the `token_file` of an inventory.
+pub(crate) fn parse_bearer_token(bytes: &[u8]) -> Result<String, String> {
+    parse_ascii_word(bytes, BEARER_TOKEN_BYTES_MAX)
+}
+
+fn parse_ascii_word(bytes: &[u8], max_bytes: usize) -> Result<String, String> {
     match parse_single_line(bytes)? {
         "" => Err("contains no key".into()),
-        key if key.len() > KEY_BYTES_MAX => Err(format!("contains more than {KEY_BYTES_MAX} characters")),
+        key if key.len() > max_bytes => Err(format!("contains more than {max_bytes} characters")),
         key if !key.bytes().all(|byte| byte.is_ascii_graphic()) => {
             Err("must contain only printable ASCII without spaces".into())
         }

@@ -87,7 +87,7 @@ fn resolve_discovery(
         if let Some(path) = &raw.token_file
             && let Some(contents) = config.includes.secrets.get(&path.value)
         {
-            match secrets::parse_check_key(contents) {
+            match secrets::parse_bearer_token(contents) {
                 Ok(token) => endpoint.headers.push(("Authorization".into(), format!("Bearer {token}"))),
                 Err(reason) => {
                     let reason = explain_parse_failure(contents, reason);

@@ -1,7 +1,8 @@
 //! Lists nodes from A and AAAA records, or from SRV records.
 //!
 //! All queries use TCP. By default, Consul cuts a UDP response short without setting the TC flag, so the
-//! missing nodes would appear to have left. Each fetch has its own resolver, so nothing is cached.
+//! missing nodes would appear to have left. Each fetch has its own resolvers, so nothing is cached. A list
+//! comes from a single resolver: the first one, in the listed order, that returns no error.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -13,14 +14,17 @@ use hickory_resolver::proto::op::ResponseCode;
 use hickory_resolver::proto::rr::{self, RData, RecordType};
 use tokio::task::JoinSet;
 
-use crate::probe::resolve::build_tcp_resolver;
+use crate::probe::resolve::{TCP_QUERY_TIMEOUT, build_tcp_resolvers};
+use steerdns_config::import::target_groups::TargetList;
 use steerdns_core::dns::wire::name::Name;
+use steerdns_core::topology::geo::location::Prefix;
 use steerdns_core::topology::node_list::InventoryEntry;
 
 /// The maximum number of SRV targets, each of which may need two queries. A cluster has fewer addresses.
 const MAX_SRV_TARGETS: usize = 512;
-/// The maximum number of SRV targets that are resolved concurrently.
+/// The maximum number of concurrent queries for the addresses of SRV targets.
 const MAX_CONCURRENT_LOOKUPS: usize = 8;
+const ADDRESS_TYPES: [RecordType; 2] = [RecordType::A, RecordType::AAAA];
 
 /// The port and addresses of a host that an SRV record points to.
 #[derive(Debug)]
@@ -29,57 +33,120 @@ struct SrvTarget {
     addresses: BTreeSet<IpAddr>,
 }
 
-/// Discovers a cluster's nodes through DNS: returns the address in each A and AAAA record of `name`. Queries
-/// `resolvers`, or the system's resolvers if there are none. The list is empty if the name does not exist.
-pub(super) async fn list_addresses(
-    name: &Name,
-    resolvers: &[SocketAddr],
-) -> Result<Vec<InventoryEntry>, String> {
-    let addresses = look_up_addresses(&create_resolver(resolvers)?, &name.to_string()).await?;
-    Ok(addresses.into_iter().map(|ip| InventoryEntry::new(ip, None)).collect())
+/// The result of a query that the resolver answered.
+enum LookupOutcome {
+    Found(Box<Lookup>),
+    /// The name or the records do not exist.
+    Empty,
+    /// NXDOMAIN from the root zone. Consul and CoreDNS use their own SOA record for a service without nodes.
+    UnknownDomain,
 }
 
-/// Discovers a cluster's nodes through DNS: returns each address, with its port, of each host that the SRV
-/// records of `name` point to. Queries `resolvers`, or the system's resolvers if there are none. The list is
-/// empty if the name does not exist.
+/// Returns the address in each A and AAAA record of `name`. Queries `resolvers`, or the system's resolvers if
+/// there are none. The list is empty if the name does not exist in a domain that does.
+pub(super) async fn list_addresses(name: &Name, resolvers: &[SocketAddr]) -> Result<TargetList, String> {
+    try_in_order(resolvers, |resolver| fetch_addresses(resolver, name.to_string())).await
+}
+
+/// Returns each address, with its port, of each host that the SRV records of `name` point to. Skips hosts
+/// without an address. Otherwise like [`list_addresses`].
 pub(super) async fn list_srv_targets(
     name: &Name,
     resolvers: &[SocketAddr],
-) -> Result<Vec<InventoryEntry>, String> {
-    let resolver = create_resolver(resolvers)?;
-    let lookup = look_up(&resolver, &name.to_string(), RecordType::SRV).await?;
-    let mut targets = lookup.as_ref().map(collect_srv_targets).unwrap_or_default();
+    networks: &[Prefix],
+) -> Result<TargetList, String> {
+    try_in_order(resolvers, |resolver| fetch_srv_targets(resolver, name.to_string(), networks)).await
+}
+
+/// Returns the first list that `fetch` gets from one of `resolvers`, or else the first resolver's error.
+async fn try_in_order<F: Future<Output = Result<TargetList, String>>>(
+    resolvers: &[SocketAddr],
+    fetch: impl Fn(TokioResolver) -> F,
+) -> Result<TargetList, String> {
+    let resolvers =
+        build_tcp_resolvers(resolvers).map_err(|error| format!("cannot create a DNS resolver: {error}"))?;
+    let mut first_error = None;
+    for resolver in resolvers {
+        match fetch(resolver).await {
+            Ok(list) => return Ok(list),
+            Err(error) => _ = first_error.get_or_insert(error),
+        }
+    }
+    Err(first_error.unwrap_or_else(|| "no DNS resolver is configured".into()))
+}
+
+/// Fails if either query fails, because the list would lack an address family.
+async fn fetch_addresses(resolver: TokioResolver, name: String) -> Result<TargetList, String> {
+    let mut addresses = BTreeSet::new();
+    let mut is_domain_known = false;
+    for rtype in ADDRESS_TYPES {
+        let outcome = look_up(&resolver, &name, rtype).await?;
+        // dnsmasq can answer for one type itself, and forward the other to the public DNS.
+        is_domain_known |= !matches!(outcome, LookupOutcome::UnknownDomain);
+        addresses.extend(outcome.addresses());
+    }
+    if !is_domain_known {
+        return Err(unknown_domain_message(&name));
+    }
+    let entries = addresses.into_iter().map(|ip| InventoryEntry::new(ip, None)).collect();
+    Ok(TargetList { entries, skipped: Vec::new() })
+}
+
+async fn fetch_srv_targets(
+    resolver: TokioResolver,
+    name: String,
+    networks: &[Prefix],
+) -> Result<TargetList, String> {
+    let mut targets = match look_up(&resolver, &name, RecordType::SRV).await? {
+        LookupOutcome::Found(lookup) => collect_srv_targets(&lookup),
+        LookupOutcome::Empty => BTreeMap::new(),
+        LookupOutcome::UnknownDomain => return Err(unknown_domain_message(&name)),
+    };
     if targets.len() > MAX_SRV_TARGETS {
         return Err(format!("the SRV records have more than {MAX_SRV_TARGETS} targets"));
     }
-    resolve_remaining_targets(&resolver, &mut targets).await?;
+    complete_targets(&resolver, &mut targets, networks).await?;
     let entries = targets_to_entries(&targets);
-    match targets.keys().next() {
-        Some(host) if entries.is_empty() => {
-            Err(format!("none of the SRV targets, such as `{host}`, has an A or AAAA record"))
-        }
-        _ => Ok(entries),
+    if let Some(host) = targets.keys().next().filter(|_| entries.is_empty()) {
+        return Err(format!("none of the SRV targets, such as `{host}`, has an A or AAAA record"));
+    }
+    let unresolved = targets.iter().filter(|(_, target)| target.addresses.is_empty());
+    let skipped =
+        unresolved.map(|(host, _)| format!("SRV target `{host}` has no A or AAAA record")).collect();
+    Ok(TargetList { entries, skipped })
+}
+
+fn unknown_domain_message(name: &str) -> String {
+    format!(
+        "the resolver cannot resolve the top-level domain of `{name}`; check the name, or set `resolvers` to \
+         a server for that domain"
+    )
+}
+
+impl LookupOutcome {
+    fn addresses(&self) -> Vec<IpAddr> {
+        let LookupOutcome::Found(lookup) = self else { return Vec::new() };
+        lookup.answers().iter().filter_map(|record| record.data.ip_addr()).collect()
     }
 }
 
-/// Creates a resolver that queries `resolvers` over TCP, or the system's resolvers if there are none.
-fn create_resolver(resolvers: &[SocketAddr]) -> Result<TokioResolver, String> {
-    build_tcp_resolver(resolvers).map_err(|error| format!("cannot create a DNS resolver: {error}"))
-}
-
-/// Looks up the records of one type at the fully qualified `name`. Returns `None` if the name or the records
-/// do not exist. Any other outcome, such as SERVFAIL or a referral, is an error.
-async fn look_up(resolver: &TokioResolver, name: &str, rtype: RecordType) -> Result<Option<Lookup>, String> {
+/// Looks up the records of one type at the fully qualified `name`. SERVFAIL and a referral are errors.
+async fn look_up(resolver: &TokioResolver, name: &str, rtype: RecordType) -> Result<LookupOutcome, String> {
     // Passing the text would apply the rules for internationalized names, which reject some underscores.
     let query_name = rr::Name::from_ascii(name).map_err(|error| format!("invalid name `{name}`: {error}"))?;
-    let reason = match resolver.lookup(query_name, rtype).await {
-        Ok(lookup) => return Ok(Some(lookup)),
+    // The limit includes hickory's retries, which would leave no time for the next resolver.
+    let result = tokio::time::timeout(TCP_QUERY_TIMEOUT, resolver.lookup(query_name, rtype)).await;
+    let reason = match result.unwrap_or(Err(NetError::Timeout)) {
+        Ok(lookup) => return Ok(LookupOutcome::Found(Box::new(lookup))),
         Err(NetError::Dns(DnsError::NoRecordsFound(negative))) => match negative.response_code {
             // RFC 2308 §2.2.1: without an SOA record, NS records indicate a referral.
             ResponseCode::NoError if negative.soa.is_none() && negative.ns.is_some() => {
                 "the resolver returned a referral".to_owned()
             }
-            ResponseCode::NoError | ResponseCode::NXDomain => return Ok(None),
+            ResponseCode::NXDomain if negative.soa.as_ref().is_some_and(|soa| soa.name.is_root()) => {
+                return Ok(LookupOutcome::UnknownDomain);
+            }
+            ResponseCode::NoError | ResponseCode::NXDomain => return Ok(LookupOutcome::Empty),
             code => describe_rcode(code),
         },
         Err(NetError::Dns(DnsError::ResponseCode(code))) => describe_rcode(code),
@@ -91,18 +158,6 @@ async fn look_up(resolver: &TokioResolver, name: &str, rtype: RecordType) -> Res
 /// Describes a DNS error response, such as `the resolver returned SERVFAIL`.
 fn describe_rcode(code: ResponseCode) -> String {
     format!("the resolver returned {}", format!("{code:?}").to_ascii_uppercase())
-}
-
-/// Returns the addresses in the A and AAAA records of the fully qualified `name`. Fails if either query
-/// fails, because the result would lack an address family.
-async fn look_up_addresses(resolver: &TokioResolver, name: &str) -> Result<BTreeSet<IpAddr>, String> {
-    let mut addresses = BTreeSet::new();
-    for rtype in [RecordType::A, RecordType::AAAA] {
-        if let Some(lookup) = look_up(resolver, name, rtype).await? {
-            addresses.extend(lookup.answers().iter().filter_map(|record| record.data.ip_addr()));
-        }
-    }
-    Ok(addresses)
 }
 
 /// Returns the hosts that an SRV response points to, by lowercase name, each with its lowest port and with
@@ -126,27 +181,37 @@ fn collect_srv_targets(lookup: &Lookup) -> BTreeMap<String, SrvTarget> {
     targets
 }
 
-/// Looks up the addresses of the SRV `targets` that have none yet. Fails if any lookup fails.
-async fn resolve_remaining_targets(
+/// Looks up each address family of `networks` that a target lacks, because the additional section may be
+/// incomplete (RFC 2181 §9). Fails if any lookup fails, so that a resolver's fault does not drain a node.
+async fn complete_targets(
     resolver: &TokioResolver,
     targets: &mut BTreeMap<String, SrvTarget>,
+    networks: &[Prefix],
 ) -> Result<(), String> {
-    let unresolved = targets.iter().filter(|(_, target)| target.addresses.is_empty());
-    let hosts: Vec<String> = unresolved.map(|(host, _)| host.clone()).collect();
-    for batch in hosts.chunks(MAX_CONCURRENT_LOOKUPS) {
+    let mut queries = Vec::new();
+    for (host, target) in targets.iter() {
+        for rtype in ADDRESS_TYPES {
+            let is_in_family = |ip: IpAddr| ip.is_ipv4() == (rtype == RecordType::A);
+            let is_missing = networks.iter().any(|network| is_in_family(network.address()))
+                && !target.addresses.iter().any(|ip| is_in_family(*ip));
+            if is_missing || target.addresses.is_empty() {
+                queries.push((host.clone(), rtype));
+            }
+        }
+    }
+    for batch in queries.chunks(MAX_CONCURRENT_LOOKUPS) {
         let mut lookups = JoinSet::new();
-        for host in batch {
-            let (resolver, host) = (resolver.clone(), host.clone());
+        for (host, rtype) in batch {
+            let (resolver, host, rtype) = (resolver.clone(), host.clone(), *rtype);
             lookups.spawn(async move {
-                let addresses = look_up_addresses(&resolver, &host).await;
-                (host, addresses)
+                let outcome = look_up(&resolver, &host, rtype).await;
+                (host, outcome)
             });
         }
         while let Some(joined) = lookups.join_next().await {
-            let (host, addresses) =
-                joined.map_err(|error| format!("cannot resolve an SRV target: {error}"))?;
+            let (host, outcome) = joined.map_err(|error| format!("cannot resolve an SRV target: {error}"))?;
             if let Some(target) = targets.get_mut(&host) {
-                target.addresses = addresses?;
+                target.addresses.extend(outcome?.addresses());
             }
         }
     }

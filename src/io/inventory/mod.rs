@@ -14,9 +14,8 @@ mod http;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use steerdns_config::import::target_groups::{TargetListSyntax, parse_target_groups};
+use steerdns_config::import::target_groups::{TargetList, TargetListSyntax, parse_target_groups};
 use steerdns_core::topology::discovery::{DiscoverySource, NodeDiscovery};
-use steerdns_core::topology::node_list::InventoryEntry;
 
 /// The time limit for one fetch, including name resolution and parsing.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
@@ -33,7 +32,7 @@ const MAX_LIST_BYTES: usize = 1 << 20;
 pub async fn fetch_inventory(
     discovery: &NodeDiscovery,
     default_resolvers: &[SocketAddr],
-) -> Result<Vec<InventoryEntry>, String> {
+) -> Result<TargetList, String> {
     let resolvers =
         if discovery.resolvers.is_empty() { default_resolvers } else { discovery.resolvers.as_slice() };
     let fetch = async {
@@ -49,7 +48,9 @@ pub async fn fetch_inventory(
                 parse_list(file::read_list(path).await?, syntax).await
             }
             DiscoverySource::DnsAddresses(name) => dns::list_addresses(name, resolvers).await,
-            DiscoverySource::DnsSrv(name) => dns::list_srv_targets(name, resolvers).await,
+            DiscoverySource::DnsSrv(name) => {
+                dns::list_srv_targets(name, resolvers, &discovery.networks).await
+            }
         }
     };
     let result = tokio::time::timeout(FETCH_TIMEOUT, fetch).await;
@@ -58,7 +59,7 @@ pub async fn fetch_inventory(
 
 /// Parses a service discovery list in Prometheus's target group format (JSON or YAML, per `syntax`) into node
 /// addresses. Runs on a blocking thread, so that a large list delays no other task.
-async fn parse_list(bytes: Vec<u8>, syntax: TargetListSyntax) -> Result<Vec<InventoryEntry>, String> {
+async fn parse_list(bytes: Vec<u8>, syntax: TargetListSyntax) -> Result<TargetList, String> {
     let parsed = tokio::task::spawn_blocking(move || parse_target_groups(&bytes, syntax)).await;
     parsed.map_err(|error| format!("cannot parse the list: {error}"))?
 }

@@ -25,7 +25,7 @@ const LAYER: &str = "resolve";
 /// Timeout for one query, short enough that a retry fits in a probe.
 const QUERY_TIMEOUT: Duration = Duration::from_millis(800);
 /// Timeout for one query over TCP, including the connection. No probe waits for such a query.
-const TCP_QUERY_TIMEOUT: Duration = Duration::from_secs(3);
+pub(crate) const TCP_QUERY_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum time to cache a negative answer, whatever the zone specifies, so that a recovered CDN is detected
 /// quickly.
 const MAX_NEGATIVE_TTL: Duration = Duration::from_secs(5);
@@ -154,14 +154,19 @@ pub(super) fn build_resolver(addresses: &[SocketAddr]) -> Result<TokioResolver, 
     Resolver::builder_with_config(config, TokioRuntimeProvider::default()).with_options(options).build()
 }
 
-/// Builds a resolver that uses only TCP to query `addresses`, or the system's resolvers if the list is empty.
-pub(crate) fn build_tcp_resolver(addresses: &[SocketAddr]) -> Result<TokioResolver, NetError> {
-    let (mut config, mut options) = resolver_settings(addresses)?;
-    for server in &mut config.name_servers {
-        server.connections.retain(|connection| matches!(connection.protocol, ProtocolConfig::Tcp));
-    }
+/// Builds one TCP-only resolver for each of `addresses`, or for each system resolver if the list is empty, in
+/// the listed order. hickory's own pool would not try the next server after a timeout or REFUSED.
+pub(crate) fn build_tcp_resolvers(addresses: &[SocketAddr]) -> Result<Vec<TokioResolver>, NetError> {
+    let (config, mut options) = resolver_settings(addresses)?;
     options.timeout = TCP_QUERY_TIMEOUT;
-    Resolver::builder_with_config(config, TokioRuntimeProvider::default()).with_options(options).build()
+    let build = |mut server: NameServerConfig| {
+        server.connections.retain(|connection| matches!(connection.protocol, ProtocolConfig::Tcp));
+        let config = ResolverConfig::from_parts(None, Vec::new(), vec![server]);
+        Resolver::builder_with_config(config, TokioRuntimeProvider::default())
+            .with_options(options.clone())
+            .build()
+    };
+    config.name_servers.into_iter().map(build).collect()
 }
 
 /// Returns the servers and options of a resolver that queries `addresses`, or the system's resolvers if the

@@ -158,26 +158,36 @@ async fn refresh_once(
         if RefreshSettings::from_cluster(plan, cluster).as_ref() != Some(settings) {
             return None;
         }
-        fetched
-            .and_then(|entries| NodeList::from_entries(cluster, &entries).map_err(|error| error.to_string()))
+        fetched.and_then(|targets| {
+            let list =
+                NodeList::from_entries(cluster, &targets.entries).map_err(|error| error.to_string())?;
+            Ok((list, targets.skipped))
+        })
     };
-    let list = match validated {
-        Ok(list) => list,
+    let (list, skipped) = match validated {
+        Ok(validated) => validated,
         Err(reason) => {
             let message = format!("the inventory of cluster {key} is unusable: {reason}");
             return Some(InventoryFetchOutcome::Failed(sanitize_line(&message)));
         }
     };
-    let outcome = match list.rejected_addresses() {
-        [] => InventoryFetchOutcome::Applied,
-        [first, others @ ..] => {
-            let more =
-                if others.is_empty() { String::new() } else { format!(" (and {} more)", others.len()) };
-            InventoryFetchOutcome::PartlyApplied(format!(
-                "the inventory of cluster {key} lists an address outside `networks`, which is ignored: \
-                 {first}{more}"
-            ))
-        }
+    let problems = [
+        summarize(list.rejected_addresses())
+            .map(|addresses| format!("an address outside `networks`, which is ignored: {addresses}")),
+        summarize(&skipped).map(|reasons| format!("an unusable target, which is ignored: {reasons}")),
+    ];
+    let problems: Vec<String> = problems.into_iter().flatten().collect();
+    let outcome = if problems.is_empty() {
+        InventoryFetchOutcome::Applied
+    } else {
+        let message = format!("the inventory of cluster {key} lists {}", problems.join("; it also lists "));
+        InventoryFetchOutcome::PartlyApplied(sanitize_line(&message))
     };
     context.requests.send(PublisherRequest::NodesListed(Arc::clone(key), list)).await.then_some(outcome)
+}
+
+/// Formats the first of `items` and the number of others.
+fn summarize(items: &[impl std::fmt::Display]) -> Option<String> {
+    let (first, others) = items.split_first()?;
+    Some(if others.is_empty() { first.to_string() } else { format!("{first} (and {} more)", others.len()) })
 }

@@ -6,9 +6,13 @@ use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
 use std::thread;
 use std::time::Duration;
 
+use hickory_proto::op::{Message, MessageType, ResponseCode};
+use hickory_proto::rr::rdata::{SOA, SRV};
+use hickory_proto::rr::{self, RData, Record, RecordType};
 use serde_json::{Value, json};
 use steerdns_core::dns::wire::name::Name;
 use steerdns_core::topology::discovery::{DiscoveryEndpoint, DiscoverySource, NodeDiscovery};
+use steerdns_core::topology::geo::location::Prefix;
 use steerdns_core::topology::node_list::InventoryEntry;
 use steerdns_io::inventory::fetch_inventory;
 
@@ -51,7 +55,7 @@ fn discovery(source: DiscoverySource) -> NodeDiscovery {
 /// Fetches the list at `source` once, without a server. DNS queries go to `resolvers`.
 fn fetch(source: DiscoverySource, resolvers: &[SocketAddr]) -> Result<Vec<InventoryEntry>, String> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    runtime.block_on(fetch_inventory(&discovery(source), resolvers))
+    runtime.block_on(fetch_inventory(&discovery(source), resolvers)).map(|list| list.entries)
 }
 
 /// Returns an inventory at `address` that has secrets in its URL and headers.
@@ -64,8 +68,10 @@ fn url_source(address: SocketAddr) -> DiscoverySource {
     })
 }
 
-/// Starts a DNS server on TCP that responds to every query with `rcode` and no records.
-fn start_failing_resolver(rcode: u8) -> SocketAddr {
+/// Starts a DNS server on TCP. `respond` completes an empty response to a query for a name and type.
+fn start_resolver(
+    respond: impl Fn(&rr::Name, RecordType, &mut Message) + Copy + Send + 'static,
+) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
     thread::spawn(move || {
@@ -73,16 +79,44 @@ fn start_failing_resolver(rcode: u8) -> SocketAddr {
             thread::spawn(move || {
                 let mut length = [0; 2];
                 while stream.read_exact(&mut length).is_ok() {
-                    let mut message = vec![0; usize::from(u16::from_be_bytes(length))];
-                    stream.read_exact(&mut message).unwrap();
-                    message[2] |= 0x80;
-                    message[3] = 0x80 | rcode;
-                    let _ = stream.write_all(&[&length[..], &message[..]].concat());
+                    let mut bytes = vec![0; usize::from(u16::from_be_bytes(length))];
+                    stream.read_exact(&mut bytes).unwrap();
+                    let mut message = Message::from_vec(&bytes).unwrap();
+                    message.metadata.message_type = MessageType::Response;
+                    message.metadata.recursion_available = true;
+                    let query = message.queries[0].clone();
+                    respond(query.name(), query.query_type(), &mut message);
+                    let bytes = message.to_vec().unwrap();
+                    let length = u16::try_from(bytes.len()).unwrap().to_be_bytes();
+                    let _ = stream.write_all(&[&length[..], &bytes[..]].concat());
                 }
             });
         }
     });
     address
+}
+
+/// Starts a DNS server on TCP that responds to every query with `rcode` and no records.
+fn start_failing_resolver(rcode: u8) -> SocketAddr {
+    start_resolver(move |_, _, response| response.metadata.response_code = ResponseCode::from_low(rcode))
+}
+
+/// Starts a DNS server on TCP that responds to every query with NXDOMAIN and the SOA record of `zone`.
+fn start_nxdomain_resolver(zone: &'static str) -> SocketAddr {
+    start_resolver(move |_, _, response| {
+        let zone = rr::Name::from_ascii(zone).unwrap();
+        let soa = SOA::new(zone.clone(), zone.clone(), 1, 3600, 600, 86400, 0);
+        response.metadata.response_code = ResponseCode::NXDomain;
+        response.add_authority(Record::from_rdata(zone, 0, RData::SOA(soa)));
+    })
+}
+
+fn address_record(name: &rr::Name, ip: &str) -> Record {
+    Record::from_rdata(name.clone(), 0, RData::from(ip.parse::<IpAddr>().unwrap()))
+}
+
+fn consul_name() -> Name {
+    Name::parse("edge.service.consul.", None).unwrap()
 }
 
 /// Runs a command with the fixture's configuration, asserts that it succeeds, and returns its standard output
@@ -197,6 +231,106 @@ fn dns_inventory_reads_addresses_and_srv_records() {
         let error = fetch(DiscoverySource::DnsAddresses(name("many")), &[start_failing_resolver(rcode)]);
         assert!(error.as_ref().is_err_and(|error| error.contains(expected)), "{error:?}");
     }
+}
+
+#[test]
+fn later_resolver_is_used_only_after_an_error_or_a_timeout() {
+    let slow = start_resolver(|name, rtype, response| {
+        thread::sleep(Duration::from_millis(50));
+        if rtype == RecordType::A {
+            response.add_answer(address_record(name, "192.0.2.1"));
+        }
+    });
+    let empty = start_nxdomain_resolver("consul.");
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    let count = |resolvers: &[SocketAddr]| {
+        fetch(DiscoverySource::DnsAddresses(consul_name()), resolvers).map(|entries| entries.len())
+    };
+    assert_eq!(count(&[slow, empty]), Ok(1));
+    assert_eq!(count(&[empty, slow]), Ok(0));
+    for broken in
+        [start_failing_resolver(2), start_failing_resolver(5), free_port(), silent.local_addr().unwrap()]
+    {
+        assert_eq!(count(&[broken, slow]), Ok(1));
+    }
+}
+
+#[test]
+fn domain_that_the_resolver_lacks_is_an_error_but_an_empty_service_is_not() {
+    for source in [DiscoverySource::DnsAddresses(consul_name()), DiscoverySource::DnsSrv(consul_name())] {
+        assert_eq!(fetch(source.clone(), &[start_nxdomain_resolver("consul.")]), Ok(Vec::new()));
+        let error = fetch(source, &[start_nxdomain_resolver(".")]).unwrap_err();
+        assert!(error.contains("top-level domain"), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn srv_targets_get_their_missing_family_and_a_target_without_addresses_is_skipped() {
+    let resolver = start_resolver(|name, rtype, response| {
+        let [edge, gone] = ["edge-1.consul.", "gone.consul."].map(|host| rr::Name::from_ascii(host).unwrap());
+        if rtype == RecordType::SRV {
+            response.add_additional(address_record(&edge, "192.0.2.1"));
+            for host in [edge, gone] {
+                response.add_answer(Record::from_rdata(
+                    name.clone(),
+                    0,
+                    RData::SRV(SRV::new(1, 1, 80, host)),
+                ));
+            }
+        } else if rtype == RecordType::AAAA && *name == edge {
+            response.add_answer(address_record(name, "2001:db8::1"));
+        }
+    });
+    let mut settings = discovery(DiscoverySource::DnsSrv(consul_name()));
+    for (network, expected) in
+        [("192.0.2.0/24", &["192.0.2.1"][..]), ("2001:db8::/64", &["192.0.2.1", "2001:db8::1"][..])]
+    {
+        settings.networks.push(Prefix::parse(network).unwrap());
+        let list = fetch_inventory(&settings, &[resolver]).await.unwrap();
+        assert_eq!(list.entries.iter().map(|entry| entry.ip.to_string()).collect::<Vec<_>>(), expected);
+        assert!(matches!(&list.skipped[..], [reason] if reason.contains("gone.consul")), "{list:?}");
+    }
+}
+
+#[test]
+fn invalid_target_is_reported_and_the_rest_of_the_list_applies() {
+    let (fixture, nodes) = (alerting_fixture(""), MockNodes::reserve());
+    fixture.write_file("sin.json", r#"[{"targets": ["127.0.1.1", "edge.example.com:80", "127.0.1.2"]}]"#);
+    write_inventory_clusters(&fixture, "file = \"../sin.json\"", nodes.port);
+    let server = fixture.start_warm_server();
+    wait_for_members(&server, [2, 0, 0]);
+    wait_for_inventory_alert(&server, true);
+    assert!(fetch_status(&server)["inventories"][0]["error"].as_str().unwrap().contains("edge.example.com"));
+}
+
+#[test]
+fn token_of_8_kib_is_sent() {
+    let (fixture, nodes, endpoint) = (alerting_fixture(""), MockNodes::reserve(), ListServer::start());
+    let token = "t".repeat(8192);
+    endpoint.list(&node_addresses(1..=1));
+    fixture.write_file("sin.token", &token);
+    let source = format!("url = \"http://{}/sin\", token_file = \"../sin.token\"", endpoint.address);
+    write_inventory_clusters(&fixture, &source, nodes.port);
+    wait_for_members(&fixture.start_warm_server(), [1, 0, 0]);
+    assert!(endpoint.last_request().contains(&format!("Bearer {token}")));
+}
+
+#[test]
+fn nested_yaml_anchors_count_against_the_limit() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("sin.yaml");
+    let read = |anchors: usize| {
+        let mut text = "- targets: [192.0.2.1]\n  labels:\n    a0: &a0 x\n".to_owned();
+        for level in 1..=4 {
+            text +=
+                &format!("    a{level}: &a{level} [{}]\n", vec![format!("*a{}", level - 1); 10].join(","));
+        }
+        let nested = (0..anchors).fold("*a4".to_owned(), |inner, level| format!("&b{level} [{inner}]"));
+        fs::write(&path, format!("{text}    b: {nested}\n")).unwrap();
+        fetch(DiscoverySource::File(path.clone()), &[])
+    };
+    assert_eq!(read(2).map(|entries| entries.len()), Ok(1));
+    assert!(read(50).unwrap_err().contains("expands to more than"));
 }
 
 #[test]
@@ -340,6 +474,25 @@ fn zone_transfer_omits_a_booting_node_while_its_service_is_down() {
 }
 
 #[test]
+fn generated_serial_of_a_zone_with_an_inventory_does_not_go_backward_after_a_restart() {
+    let fixture = alerting_fixture("[transfer]\nallow = [\"127.0.0.0/8\"]\n");
+    // A node that never responds delays the zone's first version.
+    let silent_node = TcpListener::bind("127.0.1.1:0").unwrap();
+    fixture.write_file("sin.json", &target_groups(&node_addresses(1..=1)));
+    write_inventory_clusters(&fixture, "file = \"../sin.json\"", silent_node.local_addr().unwrap().port());
+    fixture.write_file("zones/live.example.com.toml", &format!("export = \"health\"\n{SERVICES_TOML}"));
+    let mut previous = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs();
+    for _ in 0..3 {
+        let server = fixture.start_server();
+        let response = server.query(&TestQuery::new("live.example.com.", "SOA"));
+        let serial: u64 = response.answers()[0].split(' ').nth(5).unwrap().parse().unwrap();
+        assert!(serial >= previous, "{serial} follows {previous}");
+        previous = serial;
+        assert!(server.stop().success());
+    }
+}
+
+#[test]
 fn booting_node_is_shown_as_starting_and_not_counted_as_down() {
     let (fixture, nodes) = (alerting_fixture(""), MockNodes::reserve());
     nodes.boot(&node_addresses(1..=1));
@@ -363,3 +516,5 @@ fn booting_node_is_shown_as_starting_and_not_counted_as_down() {
         |node: &str| metrics.contains(&format!("steerdns_health_up{{cluster=\"sin\",node=\"{node}\""));
     assert!(has_health("127-0-1-1") && !has_health("127-0-1-2"), "{metrics}");
 }
+#[path = "../../peers/eviction.rs"]
+mod tmp_eviction;
