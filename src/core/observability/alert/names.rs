@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::condition::{AlertCondition, AlertKey, AlertKind, AlertLabel, sanitize_line};
-use super::viewer_impact::{ViewerImpact, ViewerImpactAnalyzer};
+use super::viewer_impact::ViewerImpactAnalyzer;
 use crate::authority::plan::ServiceGroup;
 use crate::authority::snapshot::Snapshot;
 use crate::authority::snapshot::name_groups::{NameGroup, first_name_and_remainder};
