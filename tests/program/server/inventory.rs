@@ -516,5 +516,3 @@ fn booting_node_is_shown_as_starting_and_not_counted_as_down() {
         |node: &str| metrics.contains(&format!("steerdns_health_up{{cluster=\"sin\",node=\"{node}\""));
     assert!(has_health("127-0-1-1") && !has_health("127-0-1-2"), "{metrics}");
 }
-#[path = "../../peers/eviction.rs"]
-mod tmp_eviction;
