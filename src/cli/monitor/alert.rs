@@ -21,6 +21,8 @@ use steerdns_io::notifier::{NotifyDestination, deliver_notification};
 
 /// How long to wait for a running server, which the test does not require.
 const SERVER_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long after a reload the server may take to start a new receiver.
+const RECEIVER_START_TIME: Duration = Duration::from_secs(2);
 /// A metric that the server exports for every receiver that it has loaded.
 const NOTIFICATIONS_METRIC: &str = "steerdns_alert_notifications_total";
 
@@ -111,9 +113,17 @@ pub(crate) fn warn_if_not_loaded(config: &Path, state_dir: &Path, receivers: &[&
         let reply = control::call_server(&socket, "GET", path, String::new());
         crate::cli::block_on(async { tokio::time::timeout(SERVER_TIMEOUT, reply).await }).ok()?.ok()?.ok()
     };
-    let Some(metrics) = get("/metrics") else { return };
-    let is_loaded = |name: &str| metrics.contains(&format!("{NOTIFICATIONS_METRIC}{{receiver=\"{name}\""));
-    let missing: Vec<_> = receivers.iter().filter(|name| !is_loaded(name)).collect();
+    let find_missing = || -> Option<Vec<&str>> {
+        let metrics = get("/metrics")?;
+        let is_loaded =
+            |name: &str| metrics.contains(&format!("{NOTIFICATIONS_METRIC}{{receiver=\"{name}\""));
+        Some(receivers.iter().copied().filter(|name| !is_loaded(name)).collect())
+    };
+    let Some(mut missing) = find_missing() else { return };
+    if !missing.is_empty() {
+        std::thread::sleep(RECEIVER_START_TIME);
+        missing = find_missing().unwrap_or_default();
+    }
     for name in &missing {
         eprintln!(
             "steerdns: warning: the running server has not loaded receiver `{name}` and sends it no alerts; \
