@@ -32,7 +32,7 @@ struct ConsecutiveFailures {
 }
 
 impl ReceiverFailureMonitor {
-    /// Continues the failure that `alert` reported before a restart, which is no evidence of a recovery. Without
+    /// Continues the failure that `alert` reported before a restart, until a delivery succeeds. Without
     /// a notification to retry, the alert must have been about a dropped one.
     pub fn restore(&mut self, alert: &StoredAlert, is_queue_empty: bool) {
         self.0 = Some(ConsecutiveFailures {
