@@ -186,6 +186,17 @@ class Bind(Server):
     def follow(self, primary: Server) -> None:
         self._configure(f'type secondary; file "copy"; primaries {{ {primary.address} port {primary.port} key standby; }};')
 
+    def exchange(self, message: dns.message.Message) -> dns.message.Message:
+        """Accepts the unsigned FORMERR that BIND sends if it cannot parse a request as far as the TSIG. Recent dnspython rejects it."""
+        with socket.create_connection((self.address, self.port), TIMEOUT_S) as connection, connection.makefile("rb") as stream:
+            request = message.to_wire()
+            connection.sendall(len(request).to_bytes(2, "big") + request)
+            wire = stream.read(int.from_bytes(stream.read(2), "big"))
+        header = dns.message.from_wire(wire, question_only=True)
+        if header.rcode() == dns.rcode.FORMERR:
+            return header
+        return dns.message.from_wire(wire, keyring=message.keyring, request_mac=message.mac)
+
     def _configure(self, zone: str) -> None:
         (self.directory / "conf").write_text(
             f'options {{ directory "{self.directory}"; listen-on port {self.port} {{ 127.0.0.1; }}; listen-on-v6 {{ none; }};\n'

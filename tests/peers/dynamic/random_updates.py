@@ -7,6 +7,7 @@ import random
 import sys
 
 import dns.name
+import dns.rcode
 import dns.rdata
 import dns.rrset
 import dns.update
@@ -87,8 +88,9 @@ def main() -> None:
             for number in range(count // 2):
                 message = random_update(rng, key, zone_records)
                 description = f"seed {seed}, update {number} of {key}, on {sorted(zone_records)}\n{message}\n"
-                rcode = bind.send(message)
-                assert_equal(steerdns.send(message), rcode, description)
+                rcode, response = bind.send(message), steerdns.exchange(message)
+                assert_equal(dns.rcode.to_text(response.rcode()), rcode, description)
+                assert response.had_tsig, f"unsigned response (RFC 8945 §5.3): {description}"
                 rcodes[rcode] += 1
                 zone_records = bind.records(key)
                 assert_equal(fold_case(steerdns.records(key)), fold_case(zone_records), description)
