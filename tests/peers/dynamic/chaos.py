@@ -175,7 +175,9 @@ def crashes(fleet: Fleet) -> None:
             server.kill()
         restore(ns1, "empty")
         restore(ns2, "old")
-        fleet.start(ns1, ns2, ns3)
+        # The others wait only a few seconds for it, and a busy machine may need longer to start a server.
+        fleet.start(ns3)
+        fleet.start(ns1, ns2)
 
 
 def partition(fleet: Fleet, is_mixed: bool) -> None:
