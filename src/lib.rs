@@ -25,6 +25,7 @@
 //! | `core/steering` | routing policies: ranks the clusters for a client by distance, latency and load |
 //! | `core/authority` | `Plan`, `Snapshot` and `Publisher`; query answering, zone transfers, UPDATE, impact analysis |
 //! | `core/observability` | alerts, eviction, status, `explain`, expectations, time series, traffic shares, history and incident reports |
+//! | `core/fleet` | what a fleet member decides: membership, replication of commands, who notifies; the phases of startup and handover |
 //! | `config` | parses and validates TOML and zone files; imports from other nameservers |
 //! | `net` | DNS transports: UDP, XDP, TCP, TLS, HTTPS and QUIC |
 //! | `io` | all other I/O: probes, file loading, the state directory, the admin API and dashboard, notifications, fleet gossip, Git, logs |
@@ -70,7 +71,7 @@
 //! - **Handover** (`steerdns replace`): `server/handover` starts a new process, and passes it the sockets and the
 //!   state directory while the old DNS threads keep answering.
 //! - **Operator request**: `io/admin` authenticates and parses it, and `server/admin` executes it and writes the
-//!   audit log. `server/fleet` replicates it to the other nameservers.
+//!   audit log. `core/fleet` replicates it to the other nameservers.
 //! - **Dynamic update** (RFC 2136): `server/dynamic_update` journals and replicates it before it responds.
 //! - **Inventory**: `server/inventory` fetches a cluster's list of nodes, and the publisher applies it
 //!   without a reload.

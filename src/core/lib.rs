@@ -6,6 +6,7 @@
 pub mod authority;
 pub mod base;
 pub mod dns;
+pub mod fleet;
 pub mod health;
 pub mod observability;
 pub mod steering;

@@ -17,6 +17,7 @@ use crate::publishing::handle::ServerHandle;
 use crate::state_writer::StateWriter;
 use steerdns_config::server::ServerConfig;
 use steerdns_core::authority::snapshot::SnapshotCell;
+use steerdns_core::fleet::lifecycle::Lifecycle;
 use steerdns_io::state::StateDirLock;
 use steerdns_net::socket_pool::SocketPool;
 
@@ -114,7 +115,7 @@ impl Server {
     /// Makes `/readyz` fail until the process exits, so that routers and load balancers stop sending queries
     /// here. The server keeps answering.
     pub fn mark_shutting_down(&self) {
-        self.handle.context.stats.readiness().mark_shutting_down();
+        self.handle.context.stats.readiness().update(Lifecycle::start_shutdown);
     }
 
     /// Returns a one-line summary for systemd's status display: how many zones are served, how many health

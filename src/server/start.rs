@@ -78,6 +78,7 @@ use steerdns_core::authority::snapshot::SnapshotCell;
 use steerdns_core::authority::update::acme_journal;
 use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::dns::dynamic::journal::RecordJournal;
+use steerdns_core::fleet::lifecycle::Lifecycle;
 use steerdns_core::health::clock_step::WallClock;
 use steerdns_core::observability::alert::large_removal::LargeRemoval;
 use steerdns_core::topology::membership::Memberships;
@@ -194,6 +195,7 @@ pub(crate) fn start_in_mode(
     let config = Arc::new(config);
     let fleet_name = config.fleet.as_ref().map(|fleet| fleet::identity::member_name(&fleet.value));
     let store = JournalStore::open(&config.state, fleet_name.as_deref(), &stats);
+    let fleet = FleetHandle::new(&config, &stats);
     let (mut publisher, wall_clock) =
         restore_publisher(plan, &lock_ignore_poison(&store.journal), &config, &stats);
     let now = Instant::now();
@@ -227,7 +229,6 @@ pub(crate) fn start_in_mode(
         shutdown,
     };
     let ServerContext { snapshot_cell, stats, requests, audit_log, state_dir, shutdown, .. } = &context;
-    let fleet = FleetHandle::new(&config, stats);
     let updates = UpdateService::new(&context, fleet.clone());
     let handover = Arc::new(HandoverTracker::new(&config, audit_log, replace_state));
     let handle = ServerHandle { context: context.clone(), fleet, updates: updates.clone(), handover };
@@ -238,7 +239,7 @@ pub(crate) fn start_in_mode(
     let backend: SharedBackend = Arc::new(ServerBackend::new(&config, handle.clone(), world_map, addresses));
     stats.readiness().restore(state_dir);
     if replace_state == ReplaceState::Running {
-        stats.readiness().ignore_warmup();
+        stats.readiness().update(Lifecycle::start_takeover);
     }
     restore_alert_status(state_dir, stats);
     let (admin_address, admin_task) =
@@ -470,7 +471,7 @@ fn spawn_background_tasks(
             git_interval,
             reloader.alert_inputs.subscribe(),
         ));
-        control.spawn(initial_sync::monitor_sync(context.clone(), fleet.clone(), settings.value.peers.len()));
+        control.spawn(initial_sync::monitor_sync(context.clone(), fleet.clone()));
     } else if kubernetes::is_in_pod() {
         control.spawn(kubernetes::warn_about_unshared_state(Arc::clone(snapshot_cell)));
     }
@@ -566,7 +567,7 @@ fn restore_publisher(
     });
     let now = Instant::now();
     let mut publisher = Publisher::with_stored_state(&Arc::new(plan), journal, memberships, &stored, now);
-    if config.fleet.is_some() && publisher.plan().has_dynamic_zone() {
+    if stats.readiness().update(|lifecycle| lifecycle.may_lack_records(publisher.plan(), &[], now)) {
         publisher.handle_event(PublisherEvent::CatchingUp(true), now);
     }
     let wall_clock = WallClock::new(Instant::now(), unix_now());

@@ -7,14 +7,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use steerdns_core::fleet::gossip_entry::{GossipEntry, GossipPriority, MAX_ENTRY_LEN};
+use steerdns_core::fleet::members::{CERTIFICATE_KEY, MemberTable, sign_value};
 use steerdns_core::health::quorum::{
     ClusterVotes, MAX_VOTE_PROPAGATION, TargetVote, VoteStatus, tally_votes,
 };
 use steerdns_io::fleet::credentials::{FleetCredentials, FleetSigner};
-use steerdns_io::fleet::gossip::{
-    GossipEntry, GossipHandle, GossipPriority, GossipSinks, GossipTransport, MAX_ENTRY_LEN,
-};
-use steerdns_io::fleet::members::{CERTIFICATE_KEY, MemberTable, sign_value};
+use steerdns_io::fleet::gossip::{GossipHandle, GossipSinks, GossipTransport};
 use tokio::sync::mpsc;
 use tokio::time;
 

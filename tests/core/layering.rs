@@ -38,6 +38,7 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
                 "observability::status",
                 "observability::why_txt",
             ],
+            &["fleet"],
         ],
     ),
     ("config", &[&[""], &["import"]]),

@@ -43,6 +43,7 @@ mod explain_consistency;
 mod failback;
 mod family_down;
 mod fleet;
+mod fleet_signing;
 mod fuzz_seeds;
 mod geo_files;
 mod geoip;

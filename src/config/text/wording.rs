@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use super::confusables::ConfusableChar;
 use steerdns_core::base::redact::find_userinfo;
+pub use steerdns_core::base::text::{format_count, format_list};
 
 /// The maximum length of an input or candidate for spelling suggestions, in characters.
 const SUGGESTION_CHARS_MAX: usize = 64;
@@ -30,22 +31,6 @@ pub fn closest_match<'a>(input: &str, candidates: impl IntoIterator<Item = &'a s
         candidates.into_iter().filter(|candidate| candidate.chars().count() <= SUGGESTION_CHARS_MAX);
     let similar = candidates.filter_map(|candidate| Some((distance_if_close(candidate)?, candidate)));
     similar.min_by_key(|(distance, _)| *distance).map(|(_, candidate)| candidate)
-}
-
-/// Joins `items` in backticks for a message, such as `` `a`, `b` or `c` `` if `conjunction` is `or`.
-pub fn format_list<T: AsRef<str>>(items: &[T], conjunction: &str) -> String {
-    let quoted: Vec<String> = items.iter().map(|item| format!("`{}`", item.as_ref())).collect();
-    match quoted.split_last() {
-        None => String::new(),
-        Some((only, [])) => only.clone(),
-        Some((end, front)) => format!("{} {conjunction} {end}", front.join(", ")),
-    }
-}
-
-/// Formats a count with a singular or plural noun: `1 error`, `2 errors`.
-pub fn format_count(count: usize, noun: &str) -> String {
-    let plural = if count == 1 { "" } else { "s" };
-    format!("{count} {noun}{plural}")
 }
 
 /// Returns a suffix such as ` (and 2 more)` for a message that names only the first item, or an empty string

@@ -12,6 +12,8 @@ pub(crate) mod parallel;
 pub mod private_dir;
 pub mod processes;
 pub mod redact;
+pub mod text;
+pub mod time;
 pub mod tls_client;
 pub mod uri;
 mod x509;

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base64::Engine as _;
-use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use jiff::Timestamp;
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, KeyUsagePurpose,
@@ -28,6 +28,7 @@ use serde::{Deserialize, Serialize};
 use webpki::{EndEntityCert, KeyUsage, anchor_from_trusted_cert};
 
 use steerdns_core::base::cert_expiry;
+use steerdns_core::fleet::signing::{Base64Bytes, MemberSigner, MemberVerifier};
 
 /// The validity period of a certificate.
 pub(crate) const CERT_VALIDITY: Duration = Duration::from_secs(365 * SECS_PER_DAY);
@@ -44,38 +45,6 @@ const SHARED_DNS_NAME: &str = "member.steerdns-fleet";
 const SERVER_NAME_SUFFIX: &str = ".name.steerdns-fleet";
 /// The number of bytes before the point in the SubjectPublicKeyInfo of a P-256 key (RFC 5480 §2).
 const SPKI_PREFIX_LEN: usize = 26;
-
-/// Bytes that are serialized as a base64 string.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Base64Bytes(pub Vec<u8>);
-
-impl Base64Bytes {
-    /// Encodes the bytes as standard base64.
-    pub fn to_base64(&self) -> String {
-        STANDARD.encode(&self.0)
-    }
-
-    /// Decodes standard base64, the inverse of [`Base64Bytes::to_base64`]. Returns `None` if `text` is
-    /// invalid.
-    pub fn from_base64(text: &str) -> Option<Base64Bytes> {
-        STANDARD.decode(text).ok().map(Base64Bytes)
-    }
-}
-
-impl Serialize for Base64Bytes {
-    /// Serializes the bytes as a standard base64 string.
-    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_str(&self.to_base64())
-    }
-}
-
-impl<'de> Deserialize<'de> for Base64Bytes {
-    /// Deserializes the bytes from a standard base64 string.
-    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Base64Bytes, D::Error> {
-        let text = String::deserialize(deserializer)?;
-        STANDARD.decode(text).map(Base64Bytes).map_err(serde::de::Error::custom)
-    }
-}
 
 /// The credentials of one fleet server, as stored in the state directory.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -284,18 +253,6 @@ impl FleetCredentials {
         Ok(FleetSigner { name: Arc::clone(&self.name), key })
     }
 
-    /// Verifies that the owner of `certificate` signed `text`, and returns that owner. The certificate must
-    /// be from the fleet CA, but may have expired.
-    pub(crate) fn verify_signature(
-        &self,
-        certificate: &Base64Bytes,
-        text: &str,
-        signature: &Base64Bytes,
-    ) -> Option<MemberIdentity> {
-        let member = self.verify_member_at(certificate, None)?;
-        is_valid_signature(certificate, text, signature).then_some(member)
-    }
-
     /// Builds the mutual TLS configuration for both ends of a connection.
     ///
     /// # Errors
@@ -342,13 +299,28 @@ impl FleetCredentials {
     }
 }
 
-/// Returns whether `signature` over `text` was made with the key of `certificate`. The caller must already
-/// have verified the certificate.
-pub(crate) fn is_valid_signature(certificate: &Base64Bytes, text: &str, signature: &Base64Bytes) -> bool {
-    let der = CertificateDer::from(&*certificate.0);
-    let algorithm = webpki::ring::ECDSA_P256_SHA256;
-    let certificate = EndEntityCert::try_from(&der);
-    certificate.is_ok_and(|parsed| parsed.verify_signature(algorithm, text.as_bytes(), &signature.0).is_ok())
+impl MemberVerifier for FleetCredentials {
+    fn name(&self) -> &Arc<str> {
+        &self.name
+    }
+
+    fn certificate(&self) -> &Base64Bytes {
+        &self.certificate
+    }
+
+    fn current_owner(&self, certificate: &Base64Bytes) -> Option<Arc<str>> {
+        self.verify_member(certificate).map(|member| member.name)
+    }
+
+    fn original_owner(&self, certificate: &Base64Bytes) -> Option<Arc<str>> {
+        self.verify_member_at(certificate, None).map(|member| member.name)
+    }
+
+    fn is_valid_signature(&self, certificate: &Base64Bytes, text: &str, signature: &Base64Bytes) -> bool {
+        let (der, algorithm) = (CertificateDer::from(&*certificate.0), webpki::ring::ECDSA_P256_SHA256);
+        EndEntityCert::try_from(&der)
+            .is_ok_and(|parsed| parsed.verify_signature(algorithm, text.as_bytes(), &signature.0).is_ok())
+    }
 }
 
 /// The identity of the server that a certificate was issued to.
@@ -393,10 +365,12 @@ pub struct FleetSigner {
     key: Arc<dyn SigningKey>,
 }
 
-impl FleetSigner {
-    /// Signs `text` with this nameserver's private key (ECDSA P-256), so that its peers can verify who wrote
-    /// it. Returns an empty signature, which they reject, if signing fails.
-    pub(crate) fn sign(&self, text: &str) -> Base64Bytes {
+impl MemberSigner for FleetSigner {
+    fn name(&self) -> &Arc<str> {
+        &self.name
+    }
+
+    fn sign(&self, text: &str) -> Base64Bytes {
         let signer = self.key.choose_scheme(&[SignatureScheme::ECDSA_NISTP256_SHA256]);
         let signature = signer.and_then(|signer| signer.sign(text.as_bytes()).ok());
         // A P-256 key supports this scheme, and signing fails only without a random source. Other servers
@@ -442,10 +416,13 @@ mod tests {
         assert_eq!(first.verify_member(&second.certificate).unwrap().name, "ns2".into());
         assert_eq!(second.verify_member(&first.certificate).unwrap().name, "ns1".into());
         let signature = second.signer().unwrap().sign("drain sin");
-        let author =
-            |text| first.verify_signature(&second.certificate, text, &signature).map(|member| member.name);
+        let author = |text| {
+            first
+                .original_owner(&second.certificate)
+                .filter(|_| first.is_valid_signature(&second.certificate, text, &signature))
+        };
         assert_eq!((author("drain sin"), author("drain fra")), (Some("ns2".into()), None));
-        assert!(first.verify_signature(&first.certificate, "drain sin", &signature).is_none());
+        assert!(!first.is_valid_signature(&first.certificate, "drain sin", &signature));
         assert!(second.issue_credentials("ns3").unwrap_err().contains("does not have the fleet's CA key"));
 
         let outsider = FleetCredentials::create_fleet("ns2").unwrap();

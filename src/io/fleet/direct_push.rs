@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use chitchat::{Deserializable, Serializable};
 
-use super::gossip::{GossipEntry, MAX_ENTRY_LEN};
+use steerdns_core::fleet::gossip_entry::{GossipEntry, MAX_ENTRY_LEN};
 
 /// The prefix of a direct push frame. chitchat's messages start with different bytes.
 const PUSH_MAGIC: &[u8] = b"told";

@@ -34,15 +34,13 @@ use tokio::sync::{Mutex, mpsc};
 
 use super::credentials::FleetSigner;
 use super::direct_push;
-use super::members::restamp_values;
 use super::mesh::PeerMessage;
 use super::oversized::OversizedSkipper;
 use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::dns::wire::digest::stable_digest;
+use steerdns_core::fleet::gossip_entry::{GossipEntry, GossipPriority, MAX_ENTRY_LEN};
+use steerdns_core::fleet::members::restamp_values;
 
-/// The maximum combined length of a key and its value, in bytes. A message holds 64 KiB, of which the digest
-/// of 200 servers with long names takes 23 KiB.
-pub const MAX_ENTRY_LEN: usize = 32 << 10;
 /// The interval between gossip rounds.
 const GOSSIP_INTERVAL: Duration = Duration::from_millis(500);
 /// How many servers to gossip with immediately about a [`GossipPriority::High`] value. They relay it to the
@@ -59,20 +57,6 @@ const SIZE_CHECK_INTERVAL: Duration = Duration::from_secs(30);
 const RESTART_DELAY: Duration = Duration::from_secs(1);
 /// chitchat's cluster ID. All fleets use the same one, since certificates keep them apart.
 const CLUSTER_ID: &str = "steerdns";
-
-/// A key-value pair published by a server.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct GossipEntry {
-    /// The name of the publishing server, as reported by gossip.
-    pub owner: Arc<str>,
-    /// The owner's engine generation when it wrote the value. Each engine start uses a higher number;
-    /// chitchat may still relay values from the previous one.
-    pub generation: u64,
-    /// The key.
-    pub key: String,
-    /// The value with its stamp and signature; see [`members`](super::members).
-    pub value: String,
-}
 
 /// The callbacks and channel through which gossip exchanges messages with other servers.
 pub struct GossipTransport {
@@ -101,17 +85,6 @@ pub struct GossipSinks {
     pub direct: mpsc::UnboundedSender<GossipEntry>,
     /// Receives all values as gossip delivers them.
     pub gossip: mpsc::UnboundedSender<GossipEntry>,
-}
-
-/// How urgently a value must reach the other servers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum GossipPriority {
-    /// Within a second or two.
-    Normal,
-    /// As fast as gossip allows, because DNS responses depend on it.
-    High,
-    /// Ahead of the gossip backlog: pushed directly to connected servers.
-    Immediate,
 }
 
 /// A request to the engine.

@@ -23,12 +23,13 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::time::{sleep, timeout};
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
-use super::credentials::{Base64Bytes, FleetCredentials, FleetTlsConfig};
+use super::credentials::{FleetCredentials, FleetTlsConfig};
 use super::handshakes::PendingHandshakes;
 use super::rpc::RpcDispatcher;
 use crate::detached::detach_blocking;
 use steerdns_core::base::io_error;
 use steerdns_core::base::lock::lock_ignore_poison;
+use steerdns_core::fleet::signing::Base64Bytes;
 
 /// The maximum message length in bytes, which exceeds that of any chitchat message.
 pub(super) const MAX_FRAME_LEN: u32 = 70_000;

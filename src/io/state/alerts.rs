@@ -8,6 +8,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::{FORMAT_VERSION, MAX_FILE_BYTES, check_version, read_json, too_large_message, write_atomically};
+use steerdns_core::fleet::notifications::DeferredNotification;
 use steerdns_core::observability::alert::incident_keys::OpenIncidents;
 use steerdns_core::observability::alert::manager;
 use steerdns_core::observability::alert::notification::Notification;
@@ -26,6 +27,9 @@ pub struct StoredAlerts {
     /// The keys of the fleet's open incidents.
     #[serde(default)]
     pub incidents: Arc<OpenIncidents>,
+    /// Notifications that wait for this server's turn in its fleet.
+    #[serde(default)]
+    pub deferred: Vec<DeferredNotification>,
 }
 
 /// The file format. A notification that is queued for many receivers is stored only once.
@@ -48,6 +52,8 @@ struct WrittenAlerts<'s> {
     /// Always empty, because the queues are in [`AlertsFile`]. Readers require the key.
     waiting: BTreeMap<Arc<str>, Vec<Notification>>,
     incidents: &'s OpenIncidents,
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    deferred: &'s [DeferredNotification],
 }
 
 /// Saves the unresolved alerts, undelivered notifications and open incidents to the
@@ -67,8 +73,8 @@ pub fn write_alerts(directory: &Path, stored: &StoredAlerts) -> io::Result<()> {
     let undelivered = waiting
         .map(|(receiver, queue)| (Arc::clone(receiver), queue.iter().map(&mut intern).collect()))
         .collect();
-    let StoredAlerts { reported, incidents, .. } = stored;
-    let stored = WrittenAlerts { told: reported, waiting: BTreeMap::new(), incidents };
+    let StoredAlerts { reported, incidents, deferred, .. } = stored;
+    let stored = WrittenAlerts { told: reported, waiting: BTreeMap::new(), incidents, deferred };
     let file = AlertsFile { steerdns_alerts: FORMAT_VERSION, state: stored, notifications, undelivered };
     let text = serde_json::to_string(&file)? + "\n";
     if text.len() > MAX_FILE_BYTES {

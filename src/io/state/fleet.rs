@@ -1,15 +1,14 @@
 //! Persists a fleet member's state: its credentials, the commands that operators issued on any member, and
 //! what it needs from its previous run.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
-use std::sync::Arc;
 
+use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
 
 use super::{read_json, read_text, write_atomically, write_json};
+use steerdns_core::fleet::local::StoredFleetState;
 
 /// The file that stores the fleet credentials. Only the server's user may read it.
 pub const CREDENTIALS_FILE: &str = "fleet.json";
@@ -21,26 +20,6 @@ pub const FLEET_STATE_FILE: &str = "fleet-life.json";
 /// The file that stores whether a fleet member has ever caught up with its peers, and its votes on who
 /// generates DNSSEC keys. Backups omit it, because a restored server must catch up again.
 pub const FLEET_SYNC_FILE: &str = "fleet-sync.json";
-
-/// What a fleet member needs from its previous run.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct StoredFleetState {
-    /// The highest timestamp of any value that this server has published, in Unix microseconds. Other members
-    /// ignore values without a higher timestamp, even after this server's wall clock was set back.
-    pub clock: u64,
-    /// The other members and their base64 certificates, so that a member that stays silent is noticed and can
-    /// be removed.
-    pub members: BTreeMap<Arc<str>, String>,
-    /// The keys of the values that this server has published, which it must retract once their subjects are
-    /// gone.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    #[serde(rename = "told")]
-    pub published_keys: BTreeSet<String>,
-    /// The members that are known to replicate individual records. Any other member may still run a legacy
-    /// release.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub upgraded: BTreeSet<Arc<str>>,
-}
 
 /// Reads what this server saved in its previous run about its fleet (the group of cooperating nameservers):
 /// the other servers, and the keys and highest timestamp of the values that it gossiped to them. The result

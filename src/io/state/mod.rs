@@ -52,9 +52,9 @@ pub use dnssec_keys::{
 pub use evictions::{EVICTIONS_FILE, read_evictions, write_evictions};
 pub use failbacks::{FAILBACKS_FILE, read_failbacks, write_failbacks};
 pub use fleet::{
-    CREDENTIALS_FILE, FLEET_COMMANDS_FILE, FLEET_STATE_FILE, FLEET_SYNC_FILE, StoredFleetState,
-    read_credentials, read_fleet_commands, read_fleet_state, read_fleet_sync, write_credentials,
-    write_fleet_commands, write_fleet_state, write_fleet_sync,
+    CREDENTIALS_FILE, FLEET_COMMANDS_FILE, FLEET_STATE_FILE, FLEET_SYNC_FILE, read_credentials,
+    read_fleet_commands, read_fleet_state, read_fleet_sync, write_credentials, write_fleet_commands,
+    write_fleet_state, write_fleet_sync,
 };
 pub use history::{HISTORY_DIR, MAX_HISTORY_BYTES, append_history, read_history_page};
 pub use history_tail::HistoryTail;

@@ -286,7 +286,7 @@ impl AdminBackend for ServerBackend {
         let (cluster, node) =
             record_load_report(report, &self.context.snapshot_cell.load().plan, &self.context.quality)?;
         if let Some(fleet) = self.handle.fleet.get() {
-            fleet.publish_load(&cluster, &node, report.utilization);
+            fleet.update(|member, time| member.publish_load(&cluster, &node, report.utilization, time));
         }
         Ok(())
     }

@@ -22,16 +22,19 @@ use tokio::sync::watch;
 
 pub(crate) use steerdns_io::clock::unix_now;
 
-use self::notifiers::{NotifierSet, QueueRevisions};
+use self::notifiers::NotifierSet;
 use crate::context::ServerContext;
 use crate::fleet::FleetHandle;
-use crate::fleet::dedup::AlertDeduplicator;
 use crate::fleet::identity::alert_server_name;
 use crate::state_writer::StateWriter;
 use crate::stats::ServerStats;
 use steerdns_config::diagnostic::render;
 use steerdns_config::diagnostic::{Diagnostic, Severity};
 use steerdns_core::authority::snapshot::{Snapshot, SnapshotCell};
+use steerdns_core::fleet::gossip_entry::GossipPriority;
+use steerdns_core::fleet::notifications::{
+    AlertDeduplicator, DispatchActions, NotifierQueues, QueueRevisions,
+};
 use steerdns_core::observability::alert::active::ActiveAlerts;
 use steerdns_core::observability::alert::batch::ConditionBatch;
 use steerdns_core::observability::alert::clock::clock_skew_condition;
@@ -49,7 +52,6 @@ use steerdns_core::observability::alert::file_faults::{
 };
 use steerdns_core::observability::alert::flapping::FlapMonitor;
 use steerdns_core::observability::alert::git_sync::repository_conditions;
-use steerdns_core::observability::alert::incident_keys::OpenIncidents;
 use steerdns_core::observability::alert::large_removal::{LargeRemoval, removal_conditions};
 use steerdns_core::observability::alert::manager::AlertManager;
 use steerdns_core::observability::alert::masked::MaskedNameMonitor;
@@ -66,6 +68,7 @@ use steerdns_core::observability::alert::unlocated::UnlocatedMonitor;
 use steerdns_core::observability::alert::withdrawal::long_withdrawal_condition;
 use steerdns_core::observability::eviction::hook::EvictionHook;
 use steerdns_io::admin::events::EventKind;
+use steerdns_io::clock::read_clocks;
 use steerdns_io::load::LoadedConfig;
 use steerdns_io::state::{self, ALERTS_FILE, StoredAlerts};
 use steerdns_net::listen::is_address_assigned;
@@ -221,7 +224,7 @@ async fn run_alerting(
     let mut tick = tokio::time::interval(EVAL_INTERVAL);
     let (mut health_cache, mut dedup, mut slow_path_monitor) = (
         HealthConditionCache::default(),
-        AlertDeduplicator::new(stored.incidents),
+        AlertDeduplicator::new(stored.incidents, stored.deferred, read_clocks()),
         SlowPathMonitor::default(),
     );
     let mut unlocated = UnlocatedMonitor::default();
@@ -269,7 +272,8 @@ async fn run_alerting(
             }
             let due = manager.tick(now);
             due.iter().for_each(|notification| log_notification(notification, &stats));
-            dedup.dispatch(due, fleet.get(), &notifiers, Instant::now());
+            let reports = fleet.get().map(|fleet| fleet.member().notification_reports(Instant::now()));
+            finish_dispatch(dedup.dispatch(due, reports, &notifiers, Instant::now()), &fleet);
             let is_in_fleet = fleet.get().is_some();
             let current = (manager.revision(), is_in_fleet);
             if last_shared.replace(current) != Some(current) {
@@ -280,11 +284,24 @@ async fn run_alerting(
                 notifiers.set_firing_alerts(manager.firing_alerts().into_iter().map(mark_shared).collect());
                 current_alerts.set_stages(manager.stages());
             }
-            persister.persist_if_changed(&manager, &notifiers, dedup.incidents());
+            persister.persist_if_changed(&manager, &notifiers, &dedup);
         });
         tick.reset();
     }
-    persister.persist_if_changed(&manager, &notifiers, dedup.incidents());
+    persister.persist_if_changed(&manager, &notifiers, &dedup);
+}
+
+fn finish_dispatch(DispatchActions { gossip, skipped }: DispatchActions, fleet: &FleetHandle) {
+    if let Some(fleet) = fleet.get().filter(|_| !gossip.is_empty()) {
+        fleet.update(|member, time| {
+            gossip
+                .iter()
+                .for_each(|(key, value)| member.publish(key, value, GossipPriority::Immediate, time));
+        });
+    }
+    for summary in skipped {
+        tracing::info!(target: "steerdns::server::fleet::once", "skipped a notification that another nameserver already sent: {summary}");
+    }
 }
 
 /// Collects the alert conditions of this server itself, which do not depend on node health, such as a
@@ -407,22 +424,24 @@ struct AlertStatePersister {
 }
 
 impl AlertStatePersister {
-    /// Queues a write of the alert state to the state directory, so that it survives a restart, unless it
-    /// equals the previous state. That state consists of the alerts that `manager` has reported, the
-    /// notifications that `notifiers` have yet to deliver, and the keys of the open `incidents`.
     fn persist_if_changed(
         &mut self,
         manager: &AlertManager,
         notifiers: &NotifierSet,
-        incidents: Arc<OpenIncidents>,
+        dedup: &AlertDeduplicator,
     ) {
         let revisions = Some((manager.revision(), notifiers.queue_revisions()));
-        if revisions == self.revisions && incidents == self.last.incidents {
+        let (incidents, deferred) = (dedup.incidents(), dedup.deferred());
+        if revisions == self.revisions && incidents == self.last.incidents && deferred == self.last.deferred {
             return;
         }
         self.revisions = revisions;
-        let current =
-            StoredAlerts { reported: manager.alerts_to_store(), waiting: notifiers.undelivered(), incidents };
+        let current = StoredAlerts {
+            reported: manager.alerts_to_store(),
+            waiting: notifiers.undelivered(),
+            incidents,
+            deferred,
+        };
         if current == *self.last {
             return;
         }

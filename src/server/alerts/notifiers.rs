@@ -11,6 +11,7 @@ use tokio::task::JoinHandle;
 use super::{AlertInputs, unix_now};
 use crate::history::{HistoryWriter, deliveries};
 use steerdns_core::base::lock::lock_ignore_poison;
+use steerdns_core::fleet::notifications::{NotifierQueues, QueueRevisions, QueuedNotifications};
 use steerdns_core::observability::alert::active::{ActiveAlerts, NotificationCount};
 use steerdns_core::observability::alert::condition::{AlertCondition, AlertKind, AlertLabel};
 use steerdns_core::observability::alert::notification::{Alert, Notification};
@@ -20,9 +21,6 @@ use steerdns_io::notifier::{
     self, DeliveryCallback, DeliveryError, DeliveryPayload, DeliveryQueue, NotifyDestination,
 };
 use steerdns_io::state::StoredAlerts;
-
-/// The name of each destination, with the [revision](DeliveryQueue::revision) of its queue.
-pub(crate) type QueueRevisions = Vec<(Arc<str>, u64)>;
 
 /// The notifiers of all configured receivers.
 pub(crate) struct NotifierSet {
@@ -108,7 +106,7 @@ impl NotifierSet {
 
     /// Requeues the alert notifications that were still undelivered when the server restarted. `undelivered`
     /// has them by destination name.
-    pub(crate) fn requeue_undelivered(&self, undelivered: BTreeMap<Arc<str>, Vec<Arc<Notification>>>) {
+    pub(crate) fn requeue_undelivered(&self, undelivered: QueuedNotifications) {
         for (name, notifications) in undelivered {
             if let Some(running) = self.notifiers.get(&name) {
                 let wanted = notifications
@@ -127,43 +125,6 @@ impl NotifierSet {
             if let Some((name, running)) = name.and_then(|name| self.notifiers.get_key_value(name)) {
                 lock_ignore_poison(&running.failures).restore(alert, !stored.waiting.contains_key(name));
             }
-        }
-    }
-
-    /// Queues an alert notification for every alert receiver (such as a webhook or email) that subscribes to
-    /// it, except one whose failure it reports.
-    pub(crate) fn broadcast(&self, notification: Arc<Notification>) {
-        for (name, running) in &self.notifiers {
-            let is_subject = notification.alerts.iter().any(|alert| is_about_destination(alert, name));
-            if !is_subject && running.notifier.receiver.accepts_notification(&notification) {
-                self.enqueue(running, Arc::clone(&notification));
-            }
-        }
-    }
-
-    /// Returns the names of the alert destinations (such as a webhook or one email recipient) that subscribe
-    /// to `notification`.
-    pub(crate) fn subscribed_notifiers(&self, notification: &Notification) -> Vec<Arc<str>> {
-        let subscribed = self
-            .notifiers
-            .iter()
-            .filter(|(_, running)| running.notifier.receiver.accepts_notification(notification));
-        subscribed.map(|(name, _)| Arc::clone(name)).collect()
-    }
-
-    /// Queues an alert notification for the destination called `name` only, such as one webhook or email
-    /// recipient.
-    pub(crate) fn send_to_notifier(&self, name: &str, notification: Arc<Notification>) {
-        if let Some(running) = self.notifiers.get(name) {
-            self.enqueue(running, notification);
-        }
-    }
-
-    /// Removes an alert notification from the queue of the destination called `name`, if it has not been
-    /// delivered yet.
-    pub(crate) fn cancel_pending(&self, name: &str, notification: &Arc<Notification>) {
-        if let Some(running) = self.notifiers.get(name) {
-            running.queue.remove(notification);
         }
     }
 
@@ -212,22 +173,48 @@ impl NotifierSet {
         }
         conditions
     }
+}
 
-    /// Returns the names of the alert destinations whose current notification is on its first delivery
-    /// attempt, as opposed to a retry.
-    pub(crate) fn running_first_attempts(&self) -> Vec<Arc<str>> {
+impl NotifierQueues for NotifierSet {
+    fn broadcast(&self, notification: Arc<Notification>) {
+        for (name, running) in &self.notifiers {
+            let is_subject = notification.alerts.iter().any(|alert| is_about_destination(alert, name));
+            if !is_subject && running.notifier.receiver.accepts_notification(&notification) {
+                self.enqueue(running, Arc::clone(&notification));
+            }
+        }
+    }
+
+    fn subscribed_notifiers(&self, notification: &Notification) -> Vec<Arc<str>> {
+        let subscribed = self
+            .notifiers
+            .iter()
+            .filter(|(_, running)| running.notifier.receiver.accepts_notification(notification));
+        subscribed.map(|(name, _)| Arc::clone(name)).collect()
+    }
+
+    fn send_to_notifier(&self, name: &str, notification: Arc<Notification>) {
+        if let Some(running) = self.notifiers.get(name) {
+            self.enqueue(running, notification);
+        }
+    }
+
+    fn cancel_pending(&self, name: &str, notification: &Arc<Notification>) {
+        if let Some(running) = self.notifiers.get(name) {
+            running.queue.remove(notification);
+        }
+    }
+
+    fn running_first_attempts(&self) -> Vec<Arc<str>> {
         let sending = self.notifiers.iter().filter(|(_, running)| running.queue.is_first_attempt_running());
         sending.map(|(name, _)| Arc::clone(name)).collect()
     }
 
-    /// Returns a small value that changes whenever the queue of any alert destination does. Read it before
-    /// the queues, because deliveries continue in the meantime.
-    pub(crate) fn queue_revisions(&self) -> QueueRevisions {
+    fn queue_revisions(&self) -> QueueRevisions {
         self.notifiers.iter().map(|(name, running)| (Arc::clone(name), running.queue.revision())).collect()
     }
 
-    /// Returns the alert notifications that are still queued, by destination name, omitting empty queues.
-    pub(crate) fn undelivered(&self) -> BTreeMap<Arc<str>, Vec<Arc<Notification>>> {
+    fn undelivered(&self) -> QueuedNotifications {
         let queued = self
             .notifiers
             .iter()

@@ -360,13 +360,13 @@ pub(crate) async fn run_key_maintenance(manager: KeyManager, context: ServerCont
         tick.tick().await;
         manager.update_clock_skew(&stats);
         // Read this before the keys, so that they include all that the fleet has sent.
-        let is_awaiting_keys = fleet.first_sync.is_awaiting_keys();
+        let is_awaiting_keys = fleet.is_awaiting_keys();
         let snapshot = arc_swap::Guard::into_inner(snapshot_cell.load());
         if snapshot.plan.served_zones.iter().all(|zone| zone.dnssec.is_none()) {
             stats.set_zone_faults(Vec::new());
             keyless_since.clear();
             if is_awaiting_keys {
-                fleet.first_sync.complete();
+                fleet.complete_first_sync();
             }
             continue;
         }
@@ -397,7 +397,7 @@ pub(crate) async fn run_key_maintenance(manager: KeyManager, context: ServerCont
             .map(|(_, zone)| &zone.origin)
             .collect();
         if is_awaiting_keys && keyless.is_empty() && signing.zones == snapshot.signing.zones {
-            fleet.first_sync.complete();
+            fleet.complete_first_sync();
         }
         let awaited = keyless.into_iter().filter(|origin| errors.iter().all(|(zone, _)| zone != *origin));
         let overdue = report_overdue_keys(awaited, &mut keyless_since, &fleet, Instant::now());

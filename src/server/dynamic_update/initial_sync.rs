@@ -1,34 +1,31 @@
-//! Makes a fleet member wait for the records that it is missing, as [`CatchUpState`] decides.
+//! Makes a fleet member wait for the records that it is missing, as [`Lifecycle`](steerdns_core::fleet::lifecycle::Lifecycle) decides.
 //!
 //! While it waits, the server does not deny the existence of any name in a dynamic zone, and it delays
 //! UPDATEs.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crate::context::ServerContext;
 use crate::fleet::FleetHandle;
 use crate::publishing::requests::PublisherRequest;
-use steerdns_core::dns::dynamic::catch_up::CatchUpState;
 
 /// How often the state of replication is polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// How long a server waits after startup for the peers that it dials, which may be down.
-const DIAL_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a server without `peers` waits to be dialed. The others retry at least every 5 s.
-const ACCEPT_TIMEOUT: Duration = Duration::from_secs(7);
 /// The maximum time that an UPDATE is delayed.
 const MAX_UPDATE_DELAY: Duration = Duration::from_secs(8);
 
 /// Tracks whether this server is still waiting for dynamic records from its fleet peers, as after a start or
-/// partition, and updates the serving state whenever that changes, until shutdown. `peer_count` is the number
-/// of addresses in the `peers` setting.
-pub(crate) async fn monitor_sync(shared: ServerContext, fleet: FleetHandle, peer_count: usize) {
-    let mut catch_up = CatchUpState::new(if peer_count == 0 { ACCEPT_TIMEOUT } else { DIAL_TIMEOUT });
-    let (started_at, mut was_waiting) = (Instant::now(), shared.snapshot_cell.load().dynamic.is_catching_up);
+/// partition, and updates the serving state whenever that changes, until shutdown.
+pub(crate) async fn monitor_sync(shared: ServerContext, fleet: FleetHandle) {
+    let mut was_waiting = shared.snapshot_cell.load().dynamic.is_catching_up;
     loop {
         let peers = fleet.get().map(|fleet| fleet.replication_progress()).unwrap_or_default();
-        let is_waiting = catch_up.is_waiting(&peers, started_at.elapsed())
-            && shared.snapshot_cell.load().plan.has_dynamic_zone();
+        let plan = Arc::clone(&shared.snapshot_cell.load().plan);
+        let is_waiting = shared
+            .stats
+            .readiness()
+            .update(|lifecycle| lifecycle.may_lack_records(&plan, &peers, Instant::now()));
         if is_waiting != was_waiting {
             was_waiting = is_waiting;
             if !is_waiting && (peers.is_empty() || peers.iter().any(|peer| !peer.is_synced)) {

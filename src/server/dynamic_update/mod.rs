@@ -141,7 +141,7 @@ impl UpdateService {
         let (ServerContext { committer, .. }, now) = (&self.context, unix_now());
         let author = Arc::new(ChangeAuthor {
             clock: fleet.map_or(u64::try_from(now.as_micros()).unwrap_or(u64::MAX), |fleet| {
-                fleet.next_command_clock()
+                fleet.update(|member, time| member.next_command_clock(time))
             }),
             server: fleet.map(|fleet| fleet.name()).unwrap_or_default(),
             at_ms: duration_to_millis(now),

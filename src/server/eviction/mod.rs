@@ -121,7 +121,8 @@ impl EvictionRunner {
     /// if any, and is recorded first.
     fn evaluate(&mut self, inputs: &AlertInputs, finished: Option<FinishedAttempt>) {
         let snapshot = arc_swap::Guard::into_inner(self.context.snapshot_cell.load());
-        let fleet = self.fleet.get().map(|fleet| fleet.evictions()).unwrap_or_default();
+        let fleet =
+            self.fleet.get().map(|fleet| fleet.member().evictions(Instant::now())).unwrap_or_default();
         let now = Instant::now();
         let mut events = Vec::new();
         if let Some(FinishedAttempt { key, claim_id, result }) = finished {
@@ -153,7 +154,7 @@ impl EvictionRunner {
         if let Some(fleet) = self.fleet.get()
             && self.published.as_ref() != Some(&claims)
         {
-            fleet.publish_evictions(&claims);
+            fleet.update(|member, time| member.publish_evictions(&claims, time));
             self.published = Some(claims.clone());
         }
         if claims != self.persisted {

@@ -3,19 +3,16 @@
 //! Keys are encrypted in transit, like all fleet traffic.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use super::Fleet;
-use super::votes::PublishTracker;
+use super::{Fleet, HeartbeatCache};
 use steerdns_core::base::lock::lock_ignore_poison;
+use steerdns_core::fleet::gossip_entry::GossipPriority;
+use steerdns_core::fleet::local::DNSSEC_KEY_PREFIX;
+use steerdns_core::fleet::members::FleetMember;
 use steerdns_io::clock::unix_now;
-use steerdns_io::fleet::gossip::GossipPriority;
-use steerdns_io::fleet::members::FleetMember;
 use steerdns_io::state::{self, DnssecKeyBundle};
 
-/// The gossip key prefix for DNSSEC keys.
-pub(super) const DNSSEC_KEY_PREFIX: &str = "keys/";
 /// How many times a server tries to store a peer's key. This amounts to one day.
 const MAX_STORE_ATTEMPTS: u32 = 1440;
 /// The pause between attempts to store a key.
@@ -24,25 +21,25 @@ const STORE_RETRY_INTERVAL: Duration = Duration::from_secs(60);
 impl Fleet {
     /// Gossips to the fleet the DNSSEC keys that have changed on disk, retracts deleted ones, and replaces
     /// corrupt ones with a peer's copy. Then gossips this server's votes on who generates missing keys.
-    pub(super) async fn publish_dnssec_keys(&self, tracker: &mut PublishTracker) {
+    pub(super) async fn publish_dnssec_keys(&self, cache: &mut HeartbeatCache) {
         let state = self.shared.state_dir.clone();
         let Ok(stored) = tokio::task::spawn_blocking(move || state::read_key_bundles(&state)).await else {
             return;
         };
-        self.retract_stale(DNSSEC_KEY_PREFIX, |name| stored.iter().any(|key| key.name == name));
-        tracker.key_versions.retain(|name, _| stored.iter().any(|key| key.name == *name));
+        let exists = |name: &str| stored.iter().any(|key| key.name == name);
+        self.update(|member, time| member.retract_stale(DNSSEC_KEY_PREFIX, exists, time));
+        cache.key_versions.retain(|name, _| exists(name));
         for key in &stored {
-            if tracker.key_versions.get(&key.name) == Some(&key.changed_ms) {
+            if cache.key_versions.get(&key.name) == Some(&key.changed_ms) {
                 continue;
             }
             if key.is_valid() {
                 let value = serde_json::to_string(key).unwrap_or_default();
-                self.publish_if_changed(
-                    &format!("{DNSSEC_KEY_PREFIX}{}", key.name),
-                    &value,
-                    GossipPriority::Normal,
-                );
-                tracker.key_versions.insert(key.name.clone(), key.changed_ms);
+                let gossip_key = format!("{DNSSEC_KEY_PREFIX}{}", key.name);
+                self.update(|member, time| {
+                    member.publish_if_changed(&gossip_key, &value, GossipPriority::Normal, time)
+                });
+                cache.key_versions.insert(key.name.clone(), key.changed_ms);
             } else {
                 self.repair_key(&key.name).await;
             }
@@ -54,12 +51,11 @@ impl Fleet {
     /// Replaces the corrupt DNSSEC key `name` with a peer's copy, if any peer has published one.
     async fn repair_key(&self, name: &str) {
         let copies: Vec<(Arc<str>, DnssecKeyBundle)> = {
-            let view = lock_ignore_poison(&self.view);
             let key = format!("{DNSSEC_KEY_PREFIX}{name}");
             let parse_copy = |(owner, member): (&Arc<str>, &FleetMember)| {
                 Some((Arc::clone(owner), serde_json::from_str(member.raw_value(&key)?).ok()?))
             };
-            view.members.iter().filter_map(parse_copy).collect()
+            self.member().peers().iter().filter_map(parse_copy).collect()
         };
         for (owner, copy) in copies {
             let (state, corrupt_name, write_lock) =
@@ -86,13 +82,12 @@ impl Fleet {
 
     /// Saves to the state directory a DNSSEC key that the fleet peer `owner` gossiped as the JSON `value`,
     /// unless the stored version is at least as new. Retries in the background if the write fails.
-    pub(super) fn store_peer_key(&self, owner: &Arc<str>, value: &str) {
-        let (state, owner) = (self.shared.state_dir.clone(), Arc::clone(owner));
-        let Ok(key) = serde_json::from_str::<DnssecKeyBundle>(value) else { return };
-        let (write_lock, pending_imports) =
-            (Arc::clone(&self.key_write_lock), Arc::clone(&self.pending_imports));
-        pending_imports.fetch_add(1, Ordering::Release);
+    pub(super) fn store_peer_key(&self, owner: Arc<str>, value: Arc<str>) {
+        let (state, write_lock) = (self.shared.state_dir.clone(), Arc::clone(&self.key_write_lock));
+        let member = Arc::clone(&self.member);
         tokio::spawn(async move {
+            let finish_import = || lock_ignore_poison(&member).finish_key_import();
+            let Ok(key) = serde_json::from_str::<DnssecKeyBundle>(&value) else { return finish_import() };
             let key = Arc::new(key);
             // Peers publish a key only once, so retry in case the disk was full. A newer version that arrives
             // in the meantime is preserved.
@@ -106,7 +101,7 @@ impl Fleet {
                 };
                 let result = tokio::task::spawn_blocking(store).await;
                 if attempt == 0 {
-                    pending_imports.fetch_sub(1, Ordering::Release);
+                    finish_import();
                 }
                 match result {
                     Ok(Err(message)) if attempt == 0 => {

@@ -1,23 +1,13 @@
-//! Connects this server to the other nameservers of its fleet.
-//!
-//! ```text
-//! SnapshotCell --votes--> gossip --> peers          gossip --peers' votes--> quorum --request--> publisher
-//! operator command, once applied --outbound--> gossip --inbound--> peers' publishers, disks and audit logs
-//! ```
+//! Connects this server to the other nameservers of its fleet: feeds events to a [`LocalMember`], which makes the
+//! decisions, and performs its actions.
 //!
 //! | module | purpose |
 //! | --- | --- |
-//! | `clock_recovery` | restarts with a logical clock that is behind |
-//! | `consistency` | what each server serves, for `/status`, metrics and alerts |
-//! | `dedup` | which server sends an alert |
-//! | `peer_deliveries` | which alerts the peers have sent |
-//! | `takeover` | how long to wait for a peer that is sending an alert |
-//! | `evictions` | which server evicts the clients of a node |
-//! | `first_sync` | readiness of a server that starts with an empty state directory |
+//! | `handle` | how other tasks reach the fleet, once this server has joined it |
 //! | `identity` | this server's name and credentials |
-//! | `keys` | DNSSEC keys |
-//! | `sync_state` | which server generates missing DNSSEC keys |
-//! | `loads` | how much of its capacity each node uses |
+//! | `inbound`, `outbound` | apply the peers' operator commands, and issue this server's |
+//! | `keys`, `sync_state` | DNSSEC keys, and the saved votes on who generates them |
+//! | `status` | `/status`, metrics and alerts |
 //! | `histories` | peers' histories, fetched for a report |
 //! | `records` | replication of dynamic records by push and pull |
 //!
@@ -25,133 +15,94 @@
 //! `join` has written them, unless it can issue its own with a shared CA key.
 #![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
-mod clock_recovery;
-mod consistency;
-pub(crate) mod dedup;
-mod evictions;
-mod first_sync;
+mod handle;
 pub(crate) mod histories;
 pub(crate) mod identity;
 mod inbound;
-mod join_state;
 mod keys;
-mod legacy_notifications;
 mod legacy_records;
-mod loads;
-mod notification_log;
 mod outbound;
-mod peer_deliveries;
-mod published_keys;
 mod records;
+mod status;
 mod sync_state;
-mod takeover;
-mod votes;
 
 use std::collections::HashMap;
 use std::io;
 use std::path::Path;
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::{Duration, Instant};
 
 use tokio::net::TcpListener;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Notify, mpsc, watch};
 
-pub(crate) use self::join_state::FleetHandle;
-use self::join_state::{FleetFault, FleetFaults};
+pub(crate) use self::handle::FleetHandle;
 use crate::alerts::AlertInputs;
 use crate::context::ServerContext;
 use crate::publishing::requests::PublisherRequest;
+use crate::traffic::balancer::lock_quality;
 use steerdns_config::server::fleet as files;
+use steerdns_core::authority::plan::Plan;
 use steerdns_core::base::lock::lock_ignore_poison;
-use steerdns_core::health::quorum::Quorum;
-use steerdns_io::clock::{duration_to_millis, unix_now};
-use steerdns_io::fleet::command_store::CommandStore;
-use steerdns_io::fleet::credentials::{Base64Bytes, FleetCredentials, FleetSigner};
-use steerdns_io::fleet::gossip::{GossipEntry, GossipHandle, GossipPriority, GossipSinks, GossipTransport};
-use steerdns_io::fleet::key_election::KeyElectionResult;
-use steerdns_io::fleet::member_state::{LINKS_KEY, MemberSummary, split_gossip_key};
-use steerdns_io::fleet::members::{CERTIFICATE_KEY, HEARTBEAT_KEY, MemberTable, sign_and_split_value};
+use steerdns_core::base::time::ClockReading;
+use steerdns_core::fleet::gossip_entry::GossipPriority;
+use steerdns_core::fleet::join_state::FleetFault;
+use steerdns_core::fleet::local::{
+    FleetAction, HEARTBEAT_INTERVAL, LocalMember, MemberSettings, RENEWED_CERT_PREFIX, StampedValue,
+};
+use steerdns_core::fleet::members::{CERTIFICATE_KEY, sign_and_split_value};
+use steerdns_core::fleet::signing::Base64Bytes;
+use steerdns_io::clock::read_clocks;
+use steerdns_io::fleet::credentials::{FleetCredentials, FleetSigner};
+use steerdns_io::fleet::gossip::{GossipHandle, GossipSinks, GossipTransport};
 use steerdns_io::fleet::mesh::{FleetMesh, PeerMessage};
 use steerdns_io::state;
 
 /// How often to check this server's verdicts for changes.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// How often a server sends a heartbeat.
-const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
-/// How often to persist the fleet state that the next run needs. See [`state::StoredFleetState`].
-const PERSIST_INTERVAL: Duration = Duration::from_secs(60);
 /// How often to check whether certificates need renewal.
 const RENEWAL_CHECK_INTERVAL: Duration = Duration::from_secs(3600);
 /// How often to retry when credentials are missing or the port is in use.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
-/// The gossip key prefix under which the server with the CA key publishes renewed certificates.
-const RENEWED_CERT_PREFIX: &str = "renewed/";
 
 /// This server's running membership in its fleet.
 pub(crate) struct Fleet {
     shared: ServerContext,
     settings: files::FleetConfig,
-    /// The git fetch interval, or zero without a repository.
-    fetch_interval: Duration,
     credentials: Mutex<Arc<FleetCredentials>>,
     signer: FleetSigner,
     gossip: GossipHandle,
     mesh: Arc<FleetMesh>,
-    view: Mutex<FleetView>,
-    /// Serializes operator commands. Held while a local or remote
-    /// [`SignedCommand`](steerdns_io::fleet::commands::SignedCommand) is applied and recorded in the
-    /// [`CommandStore`].
+    member: Arc<Mutex<LocalMember>>,
+    /// Held from an event until its actions have been performed, which keeps them in order. Signing is slow, so
+    /// `member` is not locked meanwhile.
+    action_lock: Mutex<()>,
+    /// Held while an operator command, local or from a peer, is applied and recorded.
     command_lock: tokio::sync::Mutex<()>,
-    /// Held shared from stamping a value until gossip has it, and exclusively while all values are stamped
-    /// again, so that no value with an outdated stamp follows.
-    publish_lock: RwLock<()>,
     /// Held while a peer's DNSSEC key is written to disk.
     key_write_lock: Arc<Mutex<()>>,
     /// Signals that values have arrived from peers. Wakes tasks that wait for a command to propagate.
     gossip_received: watch::Sender<()>,
-    faults: Arc<FleetFaults>,
-    first_sync: Arc<first_sync::FirstSync>,
-    /// How many commands and DNSSEC keys have arrived from peers but have not been applied or stored yet.
-    pending_imports: Arc<AtomicUsize>,
+    commands_received: Notify,
     /// Says whether a destructive reload is awaiting confirmation.
     alert_inputs: watch::Receiver<Arc<AlertInputs>>,
     replication: records::ReplicationState,
     /// Distinguishes this run of the server from its other runs.
     run_id: u64,
-    started_at: Instant,
 }
 
 impl std::fmt::Debug for Fleet {
-    /// Formats only this server's name in the fleet.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Fleet").field("name", &self.signer.name).finish_non_exhaustive()
     }
 }
 
-/// This server's view of its fleet, and what it has published to its peers.
+/// What each heartbeat keeps from the previous ones, to avoid slow work.
 #[derive(Default)]
-struct FleetView {
-    members: MemberTable,
-    commands: CommandStore,
-    /// The highest timestamp of any value that this server has published.
-    clock: u64,
-    quorum: Arc<Quorum>,
-    /// The sync state and key votes as last saved.
-    stored_sync: sync_state::StoredFleetSync,
-    /// The state of the election for each zone that this server needs DNSSEC keys for, by zone ID.
-    key_elections: HashMap<String, KeyElectionResult>,
-    /// What this server serves.
-    local_summary: MemberSummary,
-    /// The values that this server has published, so that each is republished only when it changes.
-    published: published_keys::PublishedValues,
-    /// The load that this server last published for each cluster and node, and when.
-    published_loads: HashMap<(Arc<str>, Arc<str>), (f64, Instant)>,
-    /// Since when the fleet's servers have differed in `files`, `databases` or `verdicts`.
-    diverged_since: HashMap<&'static str, Instant>,
-    /// The peers whose dynamic records differ from ours, each with its digest and the time that digest was
-    /// first seen.
-    stale_records: HashMap<Arc<str>, (String, Instant)>,
+struct HeartbeatCache {
+    renewal_checked_at: Option<Instant>,
+    /// The modification time of each DNSSEC key when it was last published, by key name.
+    key_versions: HashMap<String, u64>,
+    config_digest: Option<(Arc<Plan>, u64)>,
 }
 
 /// Joins the fleet, retrying until credentials are available, and participates until the server shuts down.
@@ -164,15 +115,13 @@ pub(crate) async fn run_fleet(
     fetch_interval: Duration,
     alert_inputs: watch::Receiver<Arc<AlertInputs>>,
 ) {
-    let name = identity::member_name(&settings);
     let mut shutdown = shared.shutdown.clone();
     let fleet = async {
         let context = loop {
             match prepare_join(&shared.state_dir, &settings) {
                 Ok(context) => break context,
-                Err(reason) => handle.faults.raise(FleetFault::NotJoined, &name, &reason),
+                Err(reason) => shared.stats.readiness().raise_fault(FleetFault::NotJoined, &reason),
             }
-            handle.is_joining.send_replace(false);
             tokio::time::sleep(RETRY_INTERVAL).await;
         };
         run_event_loop(shared, settings, fetch_interval, alert_inputs, context, &handle).await;
@@ -181,7 +130,6 @@ pub(crate) async fn run_fleet(
         () = fleet => {}
         _ = shutdown.wait_for(|shutdown| *shutdown) => {}
     }
-    handle.is_joining.send_replace(false);
 }
 
 /// What a server needs to join its fleet, built from valid credentials.
@@ -259,98 +207,94 @@ async fn run_event_loop(
         inbox,
     };
     let saved_state = state::read_fleet_state(&shared.state_dir).unwrap_or_default();
-    let now_us = u64::try_from(unix_now().as_micros()).unwrap_or(u64::MAX);
-    // Peers ignore a value whose timestamp is not greater than the previous one. If the wall clock was set
-    // back, continue from the saved timestamp and skip any that were issued after it was saved.
-    let margin_us = u64::try_from(2 * PERSIST_INTERVAL.as_micros()).unwrap_or(u64::MAX);
-    let clock =
-        if now_us >= saved_state.clock { now_us } else { saved_state.clock.saturating_add(margin_us) };
-    let gossip = GossipHandle::start(
-        Arc::clone(&signer.name),
-        clock,
-        wires,
-        GossipSinks { direct: urgent_tx, gossip: gossip_tx },
-    );
+    let stored_sync = state::read_fleet_sync(&shared.state_dir).unwrap_or_else(|message| {
+        tracing::error!(target: "steerdns::server::fleet", "{message}");
+        Default::default()
+    });
+    let replication = records::ReplicationState::default();
+    lock_ignore_poison(&replication.upgraded).clone_from(&saved_state.upgraded);
+    let member_settings = MemberSettings {
+        name: Arc::clone(&signer.name),
+        region: settings.region.as_deref().unwrap_or_default().into(),
+        fetch_interval,
+        has_shared_ca: settings.ca_key_file.is_some(),
+    };
+    let member = LocalMember::new(member_settings, saved_state, stored_sync, read_clocks());
+    let (run_id, sinks) = (member.clock(), GossipSinks { direct: urgent_tx, gossip: gossip_tx });
+    let gossip = GossipHandle::start(Arc::clone(&signer.name), run_id, wires, sinks);
     let _ = gossip_cell.set(gossip.clone());
-    let stored_sync = sync_state::StoredFleetSync::load(&shared.state_dir);
     let fleet = Arc::new(Fleet {
         shared,
         settings,
-        fetch_interval,
         credentials: Mutex::new(credentials),
         signer,
         gossip,
         mesh,
-        view: Mutex::new(FleetView {
-            clock,
-            stored_sync,
-            published: published_keys::PublishedValues::from_previous_run(saved_state.published_keys),
-            ..FleetView::default()
-        }),
+        member: Arc::new(Mutex::new(member)),
+        action_lock: Mutex::default(),
         command_lock: tokio::sync::Mutex::default(),
-        publish_lock: RwLock::default(),
         key_write_lock: Arc::default(),
         gossip_received: watch::channel(()).0,
-        faults: Arc::clone(&handle.faults),
-        first_sync: Arc::clone(&handle.first_sync),
-        pending_imports: Arc::default(),
+        commands_received: Notify::new(),
         alert_inputs,
-        replication: records::ReplicationState::default(),
-        run_id: clock,
-        started_at: Instant::now(),
+        replication,
+        run_id,
     });
-    let (command_tx, command_rx) = mpsc::unbounded_channel();
-    saved_state.members.into_iter().for_each(|(name, certificate)| {
-        lock_ignore_poison(&fleet.view)
-            .members
-            .restore_member(&name, Base64Bytes::from_base64(&certificate).unwrap_or_default())
+    fleet.publish_certificate();
+    fleet.update(|member, time| {
+        member.publish_region(time);
+        member.publish(records::PROTOCOL_KEY, records::PROTOCOL_VERSION, GossipPriority::Normal, time);
     });
-    *lock_ignore_poison(&fleet.replication.upgraded) = saved_state.upgraded;
-    fleet.publish_identity();
     fleet.restore_commands().await;
     handle.set_joined(Arc::clone(&fleet));
     tokio::spawn(Arc::clone(&fleet).serve_calls());
     tokio::spawn(Arc::clone(&fleet).accept_peers());
-    tokio::spawn(Arc::clone(&fleet).process_commands(command_rx));
+    tokio::spawn(Arc::clone(&fleet).process_commands());
     for peer in &fleet.settings.peers {
         fleet.mesh.start_dialer(peer, None);
     }
     let mut tick = tokio::time::interval(POLL_INTERVAL);
-    let (mut tracker, mut last_heartbeat, mut values) =
-        (votes::PublishTracker::default(), None::<Instant>, Vec::new());
+    let (mut cache, mut last_heartbeat, mut entries) =
+        (HeartbeatCache::default(), None::<Instant>, Vec::new());
     // A peer that receives the first heartbeat assumes that it has this server's keys too.
-    fleet.publish_dnssec_keys(&mut tracker).await;
+    fleet.publish_dnssec_keys(&mut cache).await;
     loop {
         tokio::select! {
             // Handle urgent values first, because an outage can produce thousands of others.
             biased;
-            Some(update) = urgent_rx.recv() => {
-                fleet.handle_gossip(&update, &command_tx);
+            Some(entry) = urgent_rx.recv() => {
+                let credentials = fleet.credentials();
+                fleet.update(|member, time| member.receive_pushed(&entry, &*credentials, time));
                 fleet.gossip_received.send_replace(());
             }
             _ = tick.tick() => {
-                fleet.publish_votes(&mut tracker);
+                let snapshot = arc_swap::Guard::into_inner(fleet.shared.snapshot_cell.load());
+                fleet.update(|member, time| {
+                    member.set_connections(fleet.mesh.connected_peers());
+                    member.publish_votes(&snapshot, time);
+                });
                 if last_heartbeat.is_none_or(|time| time.elapsed() >= HEARTBEAT_INTERVAL) {
                     last_heartbeat = Some(Instant::now());
                     fleet.update_replication_policy();
-                    fleet.send_heartbeat(&mut tracker).await;
+                    fleet.send_heartbeat(&mut cache).await;
                 }
                 // Always pause, however long that took. A tick that is always due would starve the peers'
                 // values.
                 tick.reset();
             }
-            count = gossip_rx.recv_many(&mut values, 1000) => {
+            count = gossip_rx.recv_many(&mut entries, 1000) => {
                 if count == 0 {
                     return;
                 }
-                for update in values.drain(..) {
-                    fleet.handle_gossip(&update, &command_tx);
-                    lock_ignore_poison(&fleet.view).members.track_backlog(&update);
+                let credentials = fleet.credentials();
+                for entry in entries.drain(..) {
+                    fleet.update(|member, time| member.receive_gossiped(&entry, &*credentials, time));
                 }
                 fleet.gossip_received.send_replace(());
             }
         }
-        if let Some(quorum) = fleet.update_quorum()
+        let quorum = fleet.member().update_quorum(Instant::now());
+        if let Some(quorum) = quorum
             && !fleet.shared.requests.send(PublisherRequest::QuorumVotes(quorum)).await
         {
             return;
@@ -366,12 +310,12 @@ impl Fleet {
         loop {
             match self.shared.sockets.bind_tcp(address).and_then(TcpListener::from_std) {
                 Ok(listener) => {
-                    self.faults.clear(FleetFault::NotListening);
+                    self.shared.stats.readiness().clear_fault(FleetFault::NotListening);
                     return Arc::clone(&self.mesh).accept_loop(listener).await;
                 }
                 Err(error) => {
                     let reason = format!("cannot listen on {address}: {error}");
-                    self.faults.raise(FleetFault::NotListening, &self.signer.name, &reason);
+                    self.shared.stats.readiness().raise_fault(FleetFault::NotListening, &reason);
                 }
             }
             tokio::time::sleep(RETRY_INTERVAL).await;
@@ -406,113 +350,81 @@ impl Fleet {
         }
     }
 
-    /// Signs `value` and gossips it under `key` to all fleet peers. A long value is split into parts.
-    fn publish(&self, key: &str, value: &str, priority: GossipPriority) {
-        let _shared = self.publish_lock.read().unwrap_or_else(PoisonError::into_inner);
-        let timestamp = self.next_timestamp();
-        for (key, value) in sign_and_split_value(&self.signer, key, timestamp, value) {
-            self.gossip.publish(key, value, priority);
+    /// Locks the member for a call that produces no actions.
+    pub(crate) fn member(&self) -> MutexGuard<'_, LocalMember> {
+        let mut member = lock_ignore_poison(&self.member);
+        // Connections decide who is reachable only during discovery. Later, each poll is soon enough.
+        if member.is_discovering(Instant::now()) {
+            member.set_connections(self.mesh.connected_peers());
+        }
+        member
+    }
+
+    /// Passes an event to the member, and performs the resulting actions.
+    pub(crate) fn update<T>(&self, event: impl FnOnce(&mut LocalMember, ClockReading) -> T) -> T {
+        let _in_order = lock_ignore_poison(&self.action_lock);
+        let mut member = self.member();
+        let result = event(&mut member, read_clocks());
+        let actions = member.take_actions();
+        drop(member);
+        actions.into_iter().for_each(|action| self.perform(action));
+        result
+    }
+
+    fn perform(&self, action: FleetAction) {
+        match action {
+            FleetAction::Publish(StampedValue { key, stamp, value, priority }) => {
+                for (key, value) in sign_and_split_value(&self.signer, &key, stamp, &value) {
+                    self.gossip.publish(key, value, priority);
+                }
+            }
+            FleetAction::RestartGossip { first_stamp, clock, lag } => {
+                self.gossip.restart_ahead(self.signer.clone(), first_stamp, clock);
+                tracing::warn!(
+                    target: "steerdns::server::fleet",
+                    "advanced this nameserver's logical clock by {}s because the fleet was ignoring its messages as \
+                     outdated; check whether the system clock was ahead before the last restart, or whether two \
+                     nameservers are named `{}`",
+                    lag.as_secs().max(1),
+                    self.signer.name
+                );
+            }
+            FleetAction::Persist(stored) => {
+                self.persist_file(state::FLEET_STATE_FILE, move |state| {
+                    state::write_fleet_state(state, &stored)
+                });
+            }
+            FleetAction::Dial(name, address) => self.mesh.start_dialer(&address.to_string(), Some(name)),
+            FleetAction::ApplyCommands => self.commands_received.notify_one(),
+            FleetAction::ImportKey(owner, value) => self.store_peer_key(owner, value),
+            FleetAction::InstallCertificate(renewed) => self.install_certificate(&renewed),
+            FleetAction::RecordLoad { cluster, node, used, reported_at } => {
+                lock_quality(&self.shared.quality).record_pushed_load(cluster, node, used, reported_at);
+            }
         }
     }
 
-    /// Returns the logical clock for the next operator command: Unix microseconds, but greater than that of
-    /// any command seen so far.
-    ///
-    /// It follows the median of the servers' wall clocks. Otherwise, a command from a server whose clock is
-    /// hours ahead would outrank all others for hours.
-    pub(crate) fn next_command_clock(&self) -> u64 {
-        let (now, now_us) = (Instant::now(), u64::try_from(unix_now().as_micros()).unwrap_or(u64::MAX));
-        let mut view = lock_ignore_poison(&self.view);
-        let reachable = view.members.iter().filter(|(_, member)| member.is_alive(now));
-        let mut offsets_ms: Vec<i64> =
-            reachable.map(|(_, member)| member.clock_offset_ms).chain([0]).collect();
-        offsets_ms.sort_unstable();
-        let median_us = offsets_ms[(offsets_ms.len() - 1) / 2].saturating_mul(1000);
-        view.commands.max_clock =
-            now_us.saturating_add_signed(median_us).max(view.commands.max_clock.saturating_add(1));
-        view.commands.max_clock
+    fn credentials(&self) -> Arc<FleetCredentials> {
+        Arc::clone(&lock_ignore_poison(&self.credentials))
     }
 
-    /// Returns the timestamp for the next value that this server gossips to the fleet: Unix microseconds, but
-    /// greater than the previous one.
-    fn next_timestamp(&self) -> u64 {
-        let now_us = u64::try_from(unix_now().as_micros()).unwrap_or(u64::MAX);
-        let mut view = lock_ignore_poison(&self.view);
-        view.clock = now_us.max(view.clock.saturating_add(1));
-        view.clock
+    fn publish_certificate(&self) {
+        self.gossip.publish(
+            CERTIFICATE_KEY,
+            self.credentials().certificate.to_base64(),
+            GossipPriority::Normal,
+        );
     }
 
-    /// Gossips to the fleet this server's region, its record replication protocol version, and its
-    /// certificate, which peers use to verify everything else that it gossips.
-    fn publish_identity(&self) {
-        let certificate = lock_ignore_poison(&self.credentials).certificate.to_base64();
-        self.gossip.publish(CERTIFICATE_KEY, certificate, GossipPriority::Normal);
-        let region = self.settings.region.as_deref().unwrap_or_default();
-        self.publish(votes::REGION_KEY, region, GossipPriority::Normal);
-        self.publish(records::PROTOCOL_KEY, records::PROTOCOL_VERSION, GossipPriority::Normal);
-    }
-
-    /// Gossips a heartbeat, a summary of the configuration that this server serves, and changed DNSSEC keys.
-    /// Also renews certificates, persists the fleet state, and dials unconnected peers.
-    async fn send_heartbeat(&self, tracker: &mut votes::PublishTracker) {
-        self.publish(HEARTBEAT_KEY, &unix_now().as_millis().to_string(), GossipPriority::Immediate);
-        self.publish_clock_reports();
-        self.recover_clock(tracker);
-        self.publish_summary(tracker).await;
-        self.publish_dnssec_keys(tracker).await;
-        if tracker.renewal_checked_at.is_none_or(|time| time.elapsed() >= RENEWAL_CHECK_INTERVAL) {
-            tracker.renewal_checked_at = Some(Instant::now());
+    async fn send_heartbeat(&self, cache: &mut HeartbeatCache) {
+        let upgraded = lock_ignore_poison(&self.replication.upgraded).clone();
+        self.update(|member, time| member.send_heartbeat(self.gossip.generation(), &upgraded, time));
+        self.publish_summary(cache).await;
+        self.publish_dnssec_keys(cache).await;
+        if cache.renewal_checked_at.is_none_or(|time| time.elapsed() >= RENEWAL_CHECK_INTERVAL) {
+            cache.renewal_checked_at = Some(Instant::now());
             self.renew_certificates();
         }
-        // After a restart, the merge rules for records depend on the members and their versions.
-        let upgraded = lock_ignore_poison(&self.replication.upgraded).clone();
-        let members = (lock_ignore_poison(&self.view).members.iter().count(), upgraded);
-        if tracker.persisted_at.is_none_or(|time| time.elapsed() >= PERSIST_INTERVAL)
-            || tracker.persisted_members != members
-        {
-            (tracker.persisted_at, tracker.persisted_members) = (Some(Instant::now()), members);
-            self.persist_fleet_state();
-        }
-        let links = self.mesh.connected_peers();
-        let peer_addresses: std::collections::BTreeMap<_, _> =
-            links.iter().filter_map(|(name, address)| Some((name, (*address)?))).collect();
-        let peer_addresses = serde_json::to_string(&peer_addresses).unwrap_or_default();
-        self.publish_if_changed(LINKS_KEY, &peer_addresses, GossipPriority::Normal);
-        let mut view = lock_ignore_poison(&self.view);
-        view.members.prune_silent(self.started_at, Instant::now());
-        let advertised = view.members.iter().flat_map(|(_, member)| &member.state.links);
-        let missing = advertised.filter(|(name, _)| {
-            **name != *self.signer.name && !links.iter().any(|(linked, _)| **linked == ***name)
-        });
-        let addresses: Vec<_> =
-            missing.map(|(name, address)| (Arc::<str>::from(name.as_str()), *address)).collect();
-        drop(view);
-        for (name, address) in addresses {
-            self.mesh.start_dialer(&address.to_string(), Some(name));
-        }
-    }
-
-    /// Queues a write of what the next run needs to know about the fleet: the logical clock, the members'
-    /// certificates, the gossip keys to retract eventually, and which peers are upgraded.
-    fn persist_fleet_state(&self) {
-        let upgraded = lock_ignore_poison(&self.replication.upgraded).clone();
-        let saved_state = {
-            let view = lock_ignore_poison(&self.view);
-            let members = view
-                .members
-                .iter()
-                .map(|(name, member)| (Arc::clone(name), member.certificate().to_base64()))
-                .collect();
-            state::StoredFleetState {
-                clock: view.clock,
-                members,
-                published_keys: view.published.retractable_keys(),
-                upgraded,
-            }
-        };
-        self.persist_file(state::FLEET_STATE_FILE, move |state| {
-            state::write_fleet_state(state, &saved_state)
-        });
     }
 
     /// Queues a background write of `file`. `write` is called with the state directory.
@@ -521,81 +433,57 @@ impl Fleet {
         self.shared.state_writer.enqueue(file, move || write(&state).map_err(|error| error.to_string()));
     }
 
-    /// Handles a key and value gossiped by a fleet peer. [`MemberTable`] stores what the value says about
-    /// that peer, and a new operator command (such as a drain) is queued on `commands`.
-    fn handle_gossip(&self, update: &GossipEntry, commands: &mpsc::UnboundedSender<Arc<str>>) {
-        let (owner, now) = (&update.owner, Instant::now());
-        let credentials = Arc::clone(&lock_ignore_poison(&self.credentials));
-        let accepted = lock_ignore_poison(&self.view).members.receive_entry(
-            &credentials,
-            update,
-            duration_to_millis(unix_now()),
-            now,
-        );
-        let Some((key, value)) = accepted else { return };
-        match split_gossip_key(&key) {
-            (CERTIFICATE_KEY, _) => {
-                let buffered = lock_ignore_poison(&self.view).members.take_unverified(owner);
-                for (key, value) in buffered {
-                    self.handle_gossip(&GossipEntry { key, value, ..update.clone() }, commands);
-                }
-            }
-            (outbound::COMMAND_PREFIX, subject) => {
-                let is_known = lock_ignore_poison(&self.view)
-                    .commands
-                    .command_for(subject)
-                    .is_some_and(|command| command.wire_json == value);
-                if !is_known {
-                    self.pending_imports.fetch_add(1, Ordering::Release);
-                    let _ = commands.send(value);
-                }
-            }
-            (keys::DNSSEC_KEY_PREFIX, _) => self.store_peer_key(owner, &value),
-            (RENEWED_CERT_PREFIX, name) if *name == *self.signer.name => {
-                serde_json::from_str(&value).iter().for_each(|renewed| self.install_certificate(renewed));
-            }
-            (loads::LOAD_PREFIX, node) => _ = self.receive_load(owner, node, &value, now),
-            _ => {}
-        }
+    /// Like [`Fleet::persist_file`], but waits and returns whether the write succeeded. The state writer reports a
+    /// failure.
+    async fn save_file(
+        &self,
+        file: &'static str,
+        write: impl Fn(&Path) -> io::Result<()> + Send + 'static,
+    ) -> bool {
+        let (state, state_writer) = (self.shared.state_dir.clone(), Arc::clone(&self.shared.state_writer));
+        let write = move || write(&state).map_err(|error| error.to_string());
+        matches!(
+            tokio::task::spawn_blocking(move || state_writer.write_blocking(file, write)).await,
+            Ok(Ok(()))
+        )
     }
 
-    /// Installs a renewed certificate with which this server authenticates to its fleet peers, then persists
-    /// it and gossips it to them.
     fn install_certificate(&self, renewed: &Base64Bytes) {
-        let mut updated = (**lock_ignore_poison(&self.credentials)).clone();
+        let mut updated = (*self.credentials()).clone();
         if !updated.adopt_renewed_certificate(renewed) {
             return;
         }
-        let updated = Arc::new(updated);
+        let (updated, readiness) = (Arc::new(updated), self.shared.stats.readiness());
         if let Err(reason) = self.mesh.update_credentials(Arc::clone(&updated)) {
-            return self.faults.raise(FleetFault::UnusableCertificate, &self.signer.name, &reason);
+            return readiness.raise_fault(FleetFault::UnusableCertificate, &reason);
         }
-        self.faults.clear(FleetFault::UnusableCertificate);
+        readiness.clear_fault(FleetFault::UnusableCertificate);
         *lock_ignore_poison(&self.credentials) = Arc::clone(&updated);
         tracing::info!(target: "steerdns::server::fleet", "renewed this nameserver's fleet certificate");
         let text = serde_json::to_string_pretty(&*updated).unwrap_or_default();
         self.persist_file(state::CREDENTIALS_FILE, move |state| state::write_credentials(state, &text));
-        self.publish_identity();
+        self.publish_certificate();
     }
 
-    /// Renews the certificates with which fleet servers authenticate to each other, where due, if this server
-    /// has the fleet's CA key. Installs its own renewed certificate and gossips those of its peers.
+    /// Renews this server's certificate and those of its peers, if they are due and it has the CA key.
     fn renew_certificates(&self) {
-        let credentials = Arc::clone(&lock_ignore_poison(&self.credentials));
+        let credentials = self.credentials();
         if let Some(renewed) = credentials.renew_certificate(&credentials.certificate) {
             self.install_certificate(&renewed);
         }
-        let certificates: Vec<(Arc<str>, Base64Bytes)> = {
-            let view = lock_ignore_poison(&self.view);
-            view.members
-                .iter()
-                .map(|(name, member)| (Arc::clone(name), member.certificate().clone()))
-                .collect()
-        };
+        let certificates: Vec<(Arc<str>, Base64Bytes)> = self
+            .member()
+            .peers()
+            .iter()
+            .map(|(name, peer)| (Arc::clone(name), peer.certificate().clone()))
+            .collect();
         for (name, certificate) in certificates {
             if let Some(renewed) = credentials.renew_certificate(&certificate) {
-                let value = serde_json::to_string(&renewed).unwrap_or_default();
-                self.publish(&format!("{RENEWED_CERT_PREFIX}{name}"), &value, GossipPriority::Normal);
+                let (key, value) = (
+                    format!("{RENEWED_CERT_PREFIX}{name}"),
+                    serde_json::to_string(&renewed).unwrap_or_default(),
+                );
+                self.update(|member, time| member.publish(&key, &value, GossipPriority::Normal, time));
             }
         }
     }

@@ -30,8 +30,8 @@ use steerdns_core::dns::dynamic::sync::{
     DeltaTransfer, PAGE_BYTES, ReceivedTransfer, SyncReply, SyncRequest, SyncSession, TransferProgress,
 };
 use steerdns_core::dns::wire::name::Name;
+use steerdns_core::fleet::members::FleetMember;
 use steerdns_io::clock::{duration_to_millis, unix_now};
-use steerdns_io::fleet::members::FleetMember;
 
 /// The first bytes of a request.
 pub(super) const REQUEST_PREFIX: &str = "sync";
@@ -161,8 +161,7 @@ impl Fleet {
             }
         };
         let is_disconnected = |name: &Arc<str>| connected.iter().all(|peer| peer.name != *name);
-        let disconnected =
-            lock_ignore_poison(&self.view).members.iter().filter(|(name, _)| is_disconnected(name)).count();
+        let disconnected = self.member().peers().iter().filter(|(name, _)| is_disconnected(name)).count();
         connected
             .iter()
             .map(peer_progress)
@@ -178,7 +177,7 @@ impl Fleet {
             (Arc::clone(name), member.raw_value(PROTOCOL_KEY).map(|version| &**version != "1"))
         };
         let mut servers: HashMap<Arc<str>, Option<bool>> =
-            lock_ignore_poison(&self.view).members.iter().map(announced).collect();
+            self.member().peers().iter().map(announced).collect();
         for peer in self.connected_peers() {
             if let Some(rules) = lock_ignore_poison(&peer.state).rules {
                 servers.insert(Arc::clone(&peer.name), Some(rules == MergeRules::ObservedRemove));
@@ -262,18 +261,18 @@ impl Fleet {
     /// Returns whether the nameserver `name` in this server's fleet is currently reachable. One that is not
     /// among the known members counts as reachable.
     fn is_peer_reachable(&self, name: &Arc<str>) -> bool {
-        let is_reachable = self.reachability_check();
-        lock_ignore_poison(&self.view).members.get(name).is_none_or(|member| is_reachable(name, member))
+        let member = self.member();
+        member.peers().get(name).is_none_or(|peer| member.is_reachable(name, peer, Instant::now()))
     }
 
     /// Returns whether ACME challenges must also be gossiped because record replication cannot reach every
     /// fleet server. That is the case if one runs an old release without a record journal, or is reachable
     /// but not among the directly connected `peers`.
     fn needs_challenge_gossip(&self, peers: &[Arc<ReplicationPeer>]) -> bool {
-        let (is_reachable, view) = (self.reachability_check(), lock_ignore_poison(&self.view));
-        view.members.iter().any(|(name, member)| {
+        let (local, now) = (self.member(), Instant::now());
+        local.peers().iter().any(|(name, member)| {
             member.raw_value(PROTOCOL_KEY).is_none()
-                || is_reachable(name, member) && peers.iter().all(|peer| peer.name != *name)
+                || local.is_reachable(name, member, now) && peers.iter().all(|peer| peer.name != *name)
         })
     }
 
@@ -301,8 +300,9 @@ impl Fleet {
             } else {
                 // Replacing a connection fails its calls. A client that is still waiting must not take that
                 // as a confirmation.
-                let has_no_journal = lock_ignore_poison(&self.view)
-                    .members
+                let has_no_journal = self
+                    .member()
+                    .peers()
                     .get(&peer.name)
                     .is_some_and(|member| member.raw_value(PROTOCOL_KEY).is_none());
                 let cannot_confirm = has_no_journal && lock_ignore_poison(&peer.state).digest.is_none();

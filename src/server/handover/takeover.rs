@@ -1,8 +1,9 @@
 //! Starts a server while the DNS threads of a suspended one still answer on the same sockets.
+#![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::config::initial_config::InitialConfig;
 use crate::lifecycle::Server;
@@ -10,9 +11,7 @@ use crate::listeners::start_gate::StartGate;
 use crate::start::{ConfigLoadFn, StartError, StartMode, start_in_mode};
 use steerdns_net::socket_pool::SocketPool;
 
-/// The maximum wait for the first health checks (at most 1 s) and the fleet's dynamic records (at most 7 s
-/// if a peer is down).
-const MAX_WARMUP_WAIT: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Starts this process's server with the configuration `initial` during a handover from an old process, which
 /// is suspended: it only answers queries. Uses the old process's listening `sockets` and its control socket,
@@ -29,18 +28,11 @@ pub(super) fn start_next_to_suspended(
     let gate = StartGate::new_closed();
     let mode = StartMode::Takeover { control_listener, gate: gate.clone() };
     let server = start_in_mode(mode, initial, loader, sockets)?;
-    let is_starting = || {
-        let snapshot = server.snapshot_cell().load();
-        snapshot.is_warming_up || snapshot.dynamic.is_catching_up
-    };
-    server.block_on(async {
-        let warmup = async {
-            while is_starting() {
-                server.wait_for_heartbeat().await;
-            }
-        };
-        let _ = tokio::time::timeout(MAX_WARMUP_WAIT, warmup).await;
-    });
+    let readiness = server.handle.context.stats.readiness();
+    while !readiness.update(|lifecycle| lifecycle.may_answer(&server.snapshot_cell().load(), Instant::now()))
+    {
+        server.block_on(async { tokio::time::sleep(POLL_INTERVAL).await });
+    }
     gate.open();
     Ok(server)
 }

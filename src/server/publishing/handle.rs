@@ -156,8 +156,8 @@ impl ServerHandle {
             Some(fleet) => Some(fleet.lock_commands().await),
             None => None,
         };
-        if let (OverrideChange::Set(live_override), Some(fleet_guard)) = (&mut change, &fleet_guard) {
-            live_override.stamp = Some(fleet_guard.next_stamp());
+        if let Some(fleet_guard) = &fleet_guard {
+            fleet_guard.stamp_override(&mut change);
         }
         let confirmation =
             if request.yes { OperatorConfirmation::Accepted } else { OperatorConfirmation::Unconfirmed };

@@ -155,14 +155,17 @@ impl PublishingTask {
                 (saved_at, is_dirty) = (Instant::now(), false);
             }
         }
-        self.stop_denying_names();
+        self.publish_last_snapshot();
         self.persist_verdicts();
     }
 
-    /// Publishes the snapshot from which a fleet member answers during a handover. It receives no more records,
-    /// so it must not deny names that its peers confirm in the meantime.
-    fn stop_denying_names(&mut self) {
-        if self.reloader.startup_config.fleet.is_some() && self.publisher.plan().has_dynamic_zone() {
+    /// Publishes the snapshot from which the server answers during a handover.
+    fn publish_last_snapshot(&mut self) {
+        let may_lack_records = self.context.stats.readiness().update(|lifecycle| {
+            lifecycle.suspend();
+            lifecycle.may_lack_records(self.publisher.plan(), &[], Instant::now())
+        });
+        if may_lack_records {
             self.publisher.handle_event(PublisherEvent::CatchingUp(true), Instant::now());
             if let (Some(snapshot), _) = self.publisher.publish(Instant::now()) {
                 self.context.snapshot_cell.replace(Arc::new(snapshot));

@@ -1,27 +1,20 @@
-//! Decides whether `/readyz` succeeds, which tells routers and load balancers to send queries here.
-//!
-//! Every cause must be specific to this server. One that all nameservers share, such as failed nodes, a
-//! rejected configuration or an unreachable repository, would withdraw all of them at once.
+//! Shares the server's [`Lifecycle`] between tasks, and logs its transitions.
 
 use std::path::Path;
-use std::sync::Mutex;
-use std::sync::atomic::{AtomicBool, Ordering};
+
+use tokio::sync::watch;
 
 use steerdns_core::authority::snapshot::Snapshot;
-use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::base::metrics::{Exposition, MetricKind};
+use steerdns_core::fleet::join_state::FleetFault;
+use steerdns_core::fleet::lifecycle::{FirstSyncStage, Lifecycle};
 use steerdns_core::observability::alert::withdrawal::Withdrawal;
+use steerdns_io::clock::unix_now;
 use steerdns_io::state;
 
-/// The causes for which `/readyz` fails after startup.
-#[derive(Debug, Default)]
-pub(crate) struct ReadinessState {
-    withdrawal: Mutex<Option<Withdrawal>>,
-    is_shutting_down: AtomicBool,
-    /// What this server is waiting for, if it is a new fleet member that lacks the fleet's state.
-    first_sync_cause: Mutex<Option<String>>,
-    is_warmup_ignored: AtomicBool,
-}
+/// A handle to the server's [`Lifecycle`].
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ReadinessState(watch::Sender<Lifecycle>);
 
 impl ReadinessState {
     /// Loads the operator's request to fail `/readyz` that an earlier run saved in `state_dir`, if any.
@@ -40,52 +33,61 @@ impl ReadinessState {
         self.replace_withdrawal(withdrawal);
     }
 
-    /// Returns the operator's request that makes `/readyz` fail, if any.
+    /// Blocks updates until the result is dropped.
+    pub(crate) fn lifecycle(&self) -> watch::Ref<'_, Lifecycle> {
+        self.0.borrow()
+    }
+
+    pub(crate) fn update<T: Default>(&self, event: impl FnOnce(&mut Lifecycle) -> T) -> T {
+        let mut result = T::default();
+        self.0.send_modify(|lifecycle| result = event(lifecycle));
+        result
+    }
+
+    pub(crate) async fn wait_until(&self, condition: impl FnMut(&Lifecycle) -> bool) {
+        let _ = self.0.subscribe().wait_for(condition).await;
+    }
+
     pub(crate) fn withdrawal(&self) -> Option<Withdrawal> {
-        lock_ignore_poison(&self.withdrawal).clone()
+        self.lifecycle().withdrawal.clone()
     }
 
-    /// Sets or clears the operator's request that makes `/readyz` fail, and returns the previous one.
+    /// Returns the previous withdrawal.
     pub(crate) fn replace_withdrawal(&self, withdrawal: Option<Withdrawal>) -> Option<Withdrawal> {
-        std::mem::replace(&mut *lock_ignore_poison(&self.withdrawal), withdrawal)
+        self.update(|lifecycle| std::mem::replace(&mut lifecycle.withdrawal, withdrawal))
     }
 
-    /// Makes `/readyz` fail with `cause` because this server is a new fleet member that lacks the state of the
-    /// other nameservers, or ends that if `cause` is `None`.
-    pub(crate) fn set_first_sync_cause(&self, cause: Option<String>) {
-        *lock_ignore_poison(&self.first_sync_cause) = cause;
-    }
-
-    /// Lets `/readyz` succeed before the first health checks have finished. Use this when taking over from an
-    /// old server process, which answers queries until then.
-    pub(crate) fn ignore_warmup(&self) {
-        self.is_warmup_ignored.store(true, Ordering::Relaxed);
-    }
-
-    /// Makes `/readyz` fail until the process exits.
-    pub(crate) fn mark_shutting_down(&self) {
-        self.is_shutting_down.store(true, Ordering::Relaxed);
-    }
-
-    /// Returns whether the server has received a signal to stop and is waiting for `shutdown_delay` to pass.
-    pub(crate) fn is_shutting_down(&self) -> bool {
-        self.is_shutting_down.load(Ordering::Relaxed)
-    }
-
-    /// Returns why `/readyz` fails, or `None` if the server is ready. `snapshot` is the state from which
-    /// queries are answered. The text omits the operator's name and reason, because anyone may read it.
-    pub(crate) fn failure_cause(&self, snapshot: &Snapshot) -> Option<String> {
-        if self.is_shutting_down() {
-            Some("shutting down".into())
-        } else if self.withdrawal().is_some() {
-            Some("withdrawn by an operator".into())
-        } else if let Some(cause) = &*lock_ignore_poison(&self.first_sync_cause) {
-            Some(cause.clone())
-        } else {
-            // This ends at most a second after startup, whatever the health checks report.
-            (snapshot.is_warming_up && !self.is_warmup_ignored.load(Ordering::Relaxed))
-                .then(|| "waiting for the initial health checks".into())
+    pub(crate) fn set_first_sync(&self, stage: FirstSyncStage) {
+        if self.update(|lifecycle| std::mem::replace(&mut lifecycle.first_sync, stage.clone())) == stage {
+            return;
         }
+        match stage.cause() {
+            Some(cause) => tracing::info!(target: "steerdns::server::fleet", "not ready: {cause}"),
+            None => {
+                tracing::info!(target: "steerdns::server::fleet", "finished the first sync with the fleet")
+            }
+        }
+    }
+
+    pub(crate) fn raise_fault(&self, fault: FleetFault, reason: &str) {
+        if let Some(message) = self.update(|lifecycle| lifecycle.join.raise(fault, reason, unix_now())) {
+            tracing::error!(target: "steerdns::server::fleet::outside", "{message}");
+        }
+    }
+
+    pub(crate) fn clear_fault(&self, fault: FleetFault) {
+        if let Some(message) = self.update(|lifecycle| lifecycle.join.clear(fault)) {
+            tracing::info!(target: "steerdns::server::fleet::outside", "{message}");
+        }
+    }
+
+    pub(crate) fn is_shutting_down(&self) -> bool {
+        self.lifecycle().is_shutting_down()
+    }
+
+    /// Returns why `/readyz` fails.
+    pub(crate) fn failure_cause(&self, snapshot: &Snapshot) -> Option<String> {
+        self.lifecycle().unready_cause(snapshot).map(str::to_owned)
     }
 
     /// Writes the metrics that say whether `/readyz` succeeds and whether an operator has made it fail.

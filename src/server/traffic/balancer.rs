@@ -83,8 +83,10 @@ pub(crate) async fn run_balancer(context: ServerContext, fleet: FleetHandle) {
             let now = Instant::now();
             let mut measurements = collect_measurements(&snapshot, &step_quality, now);
             if let Some(fleet) = fleet {
-                measurements.regional_paths = fleet.exchange_path_stats(&snapshot, &measurements.paths);
-                fleet.publish_probed_loads(&lock_quality(&step_quality).probed_loads(now), now);
+                measurements.regional_paths = fleet
+                    .update(|member, time| member.exchange_path_stats(&snapshot, &measurements.paths, time));
+                let loads = lock_quality(&step_quality).probed_loads(now);
+                fleet.update(|member, time| member.publish_probed_loads(&loads, time));
             }
             let rerankings = reranker.rerank_lists(&snapshot, &measurements, now);
             (reranker, snapshot, measurements, rerankings)

@@ -9,6 +9,7 @@ use steerdns_core::authority::snapshot::Snapshot;
 use steerdns_core::health::overrides::RuntimeOverride;
 use steerdns_core::observability::alert::message::humanize_rfc3339;
 use steerdns_core::observability::status::{DrainInputs, DrainProgress, OverrideStatus};
+use steerdns_io::clock::read_clocks;
 use steerdns_io::clock::unix_now;
 
 /// How often the progress is updated between requests.
@@ -55,7 +56,7 @@ impl ServerHandle {
     /// `None` for an `up` override, or if its nodes are no longer configured.
     fn update_drain_progress(&self, snapshot: &Snapshot) -> Vec<Option<DrainProgress>> {
         let pending_servers = |runtime: &RuntimeOverride| match self.fleet.get() {
-            Some(fleet) => fleet.peers_without_override(runtime),
+            Some(fleet) => fleet.member().peers_without_override(runtime, read_clocks()),
             // The other nameservers may never have received the override, or may have cleared it.
             None if runtime.stamp.is_some() && self.fleet.is_outside_fleet() => {
                 vec!["the rest of the fleet".into()]

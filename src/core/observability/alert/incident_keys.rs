@@ -71,6 +71,11 @@ impl IncidentKeys {
         }
     }
 
+    /// Returns whether the group of `notification` has an open incident at any notifier.
+    pub(crate) fn has_group(&self, notification: &Notification) -> bool {
+        self.0.values().any(|groups| groups.contains_key(&notification.group.name))
+    }
+
     fn open_key(&self, notifier: &str, notification: &Notification) -> Option<&Arc<str>> {
         self.0.get(notifier)?.get(&notification.group.name)
     }

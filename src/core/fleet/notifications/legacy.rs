@@ -7,10 +7,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Instant;
 
-use super::notification_log::SentNotification;
-use steerdns_core::dns::wire::digest::stable_digest;
-use steerdns_core::observability::alert::notification::{Alert, AlertEvent, Notification};
-use steerdns_io::fleet::members::FleetMember;
+use super::sent::SentNotification;
+use crate::dns::wire::digest::stable_digest;
+use crate::fleet::members::FleetMember;
+use crate::observability::alert::notification::{Alert, AlertEvent, Notification};
 
 /// The gossip key under which a server publishes the alerts that it has delivered.
 const DELIVERED_KEY: &str = "told";
@@ -55,7 +55,7 @@ pub(super) fn legacy_gossip_values(
 }
 
 /// The alerts that servers of the previous release have delivered, and their incidents.
-#[derive(Default, PartialEq)]
+#[derive(Debug, Default, PartialEq)]
 pub(super) struct LegacyDeliveries {
     delivered_ids: BTreeSet<u64>,
     incidents: BTreeMap<u64, Arc<str>>,

@@ -5,11 +5,11 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use steerdns_io::fleet::notification_log::PeerDeliveryStatus;
+use super::log::PeerDeliveryStatus;
 
 /// The delay between two servers' turns. Their alert managers may detect a problem seconds apart, and gossip
 /// adds latency.
-pub(super) const TURN_INTERVAL: Duration = Duration::from_secs(5);
+pub(crate) const TURN_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a peer's running attempt is waited for. Every attempt has its own timeout, of at most 10 minutes
 /// for a program or an email message, so this guards against a peer whose alerting is stuck.
 const MAX_ATTEMPT_WAIT: Duration = Duration::from_secs(15 * 60);

@@ -9,14 +9,14 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::key_election::KeyVotes;
-use super::notification_log::{
+use super::notifications::log::{
     DELIVERY_PROGRESS_KEY, DeliveryProgress, NOTIFICATION_KEY_PREFIX, NotificationRecords,
 };
-use steerdns_core::base::edition::Edition;
-use steerdns_core::health::failback::{FailbackRecord, FailbackRecords, PoolName};
-use steerdns_core::health::quorum::{ClusterVotes, VotesByCluster};
-use steerdns_core::observability::eviction::claim::{EvictionClaim, EvictionClaims, EvictionKey};
-use steerdns_core::topology::cluster::IpFamily;
+use crate::base::edition::Edition;
+use crate::health::failback::{FailbackRecord, FailbackRecords, PoolName};
+use crate::health::quorum::{ClusterVotes, VotesByCluster};
+use crate::observability::eviction::claim::{EvictionClaim, EvictionClaims, EvictionKey};
+use crate::topology::cluster::IpFamily;
 
 /// The gossip key of [`MemberSummary`].
 pub const SUMMARY_KEY: &str = "facts";
@@ -57,6 +57,8 @@ pub struct MemberSummary {
     pub verdicts: String,
     /// A digest of the dynamic records and ACME challenges; empty in legacy releases.
     pub records: String,
+    /// The number of overrides that are not replicated, such as those set with `--here`.
+    pub local_overrides: usize,
 }
 
 fn first_edition() -> u8 {

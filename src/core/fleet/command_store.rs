@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::commands::{CommandEnvelope, FleetCommand, SignedCommand};
-use crate::clock::duration_to_millis;
+use crate::base::time::duration_to_millis;
 
 /// How long expired commands, and commands that cancel others, are retained. A server that was offline for
 /// less time therefore cannot resurrect an ended command.
@@ -133,7 +133,7 @@ mod tests {
 
     use super::*;
     use crate::fleet::commands::tests::override_envelope;
-    use crate::fleet::credentials::Base64Bytes;
+    use crate::fleet::signing::Base64Bytes;
 
     fn fake_signed_command(envelope: CommandEnvelope) -> SignedCommand {
         SignedCommand { wire_json: format!("{envelope:?}").into(), envelope }

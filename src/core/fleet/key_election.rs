@@ -15,8 +15,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use steerdns_core::dns::dnssec::key_file::file_prefix;
-use steerdns_core::dns::wire::name::Name;
+use crate::dns::dnssec::key_file::file_prefix;
+use crate::dns::wire::name::Name;
 
 /// A vote for the server that is to generate a zone's first DNSSEC keys.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -12,12 +12,12 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 
 use super::clock_report::ClockReport;
-use super::credentials::{Base64Bytes, FleetCredentials, FleetSigner, is_valid_signature};
-use super::gossip::{GossipEntry, MAX_ENTRY_LEN};
+use super::gossip_entry::{GossipEntry, MAX_ENTRY_LEN};
 use super::member_state::{MemberState, SYNC_KEY};
+use super::signing::{Base64Bytes, MemberSigner, MemberVerifier};
 
 /// A server's votes expire this long after its last heartbeat.
-pub(crate) const LIVENESS_TIMEOUT: Duration = Duration::from_secs(5);
+pub const LIVENESS_TIMEOUT: Duration = Duration::from_secs(5);
 /// The votes of a server that was silent count again after this delay, which gives its probes time to
 /// rediscover nodes that it could not reach.
 const SETTLE_TIME: Duration = Duration::from_millis(8500);
@@ -27,7 +27,7 @@ const STAMP_RESET_AFTER: Duration = Duration::from_secs(15 * 60);
 /// A silent server stays listed for this long.
 const MEMBER_RETENTION: Duration = Duration::from_secs(7 * 86_400);
 /// The maximum number of other servers that are tracked.
-pub(crate) const MAX_MEMBERS: usize = 200;
+const MAX_MEMBERS: usize = 200;
 /// The maximum number of values per server, which reports the load of each node. The next constant limits
 /// their total size.
 const MAX_VALUES: usize = 200_000;
@@ -47,8 +47,8 @@ pub const HEARTBEAT_KEY: &str = "pulse";
 
 /// Signs a gossip `value` for `key` and returns its wire form: stamp, signature and value. `stamp` is a
 /// version number that prevents replay, and must increase with every write.
-pub fn sign_value(signer: &FleetSigner, key: &str, stamp: u64, value: &str) -> String {
-    let signature = signer.sign(&signing_input(&signer.name, key, stamp, value));
+pub fn sign_value(signer: &dyn MemberSigner, key: &str, stamp: u64, value: &str) -> String {
+    let signature = signer.sign(&signing_input(signer.name(), key, stamp, value));
     format!("{stamp:x} {} {value}", STANDARD_NO_PAD.encode(signature.0))
 }
 
@@ -56,7 +56,7 @@ pub fn sign_value(signer: &FleetSigner, key: &str, stamp: u64, value: &str) -> S
 /// and values to publish. `stamp` is the value's version number, which prevents replay. A value too long even
 /// for splitting stays in one entry, which gossip rejects.
 pub fn sign_and_split_value(
-    signer: &FleetSigner,
+    signer: &dyn MemberSigner,
     key: &str,
     stamp: u64,
     value: &str,
@@ -84,7 +84,7 @@ pub fn sign_and_split_value(
 /// Signs the `values` that this server has published to its fleet by gossip again, with consecutive version
 /// numbers from `first_stamp`. `values` maps each key to its signed text. The values keep their order, and
 /// the parts of a value that was split across keys keep a common number.
-pub fn restamp_values(signer: &FleetSigner, values: &mut BTreeMap<String, String>, first_stamp: u64) {
+pub fn restamp_values(signer: &dyn MemberSigner, values: &mut BTreeMap<String, String>, first_stamp: u64) {
     let stamps = values.values().filter_map(|signed| Some(split_signed_value(signed)?.0));
     let stamps: BTreeSet<u64> = stamps.collect();
     let new_stamps: BTreeMap<u64, u64> = stamps.into_iter().zip(first_stamp..).collect();
@@ -312,13 +312,13 @@ impl MemberTable {
     /// complete and signed by its owner. `unix_ms` is the local wall-clock time.
     pub fn receive_entry(
         &mut self,
-        credentials: &FleetCredentials,
+        verifier: &dyn MemberVerifier,
         entry: &GossipEntry,
         unix_ms: u64,
         now: Instant,
     ) -> Option<(String, Arc<str>)> {
         let GossipEntry { owner, generation, key, value: signed_value } = entry;
-        if !self.0.contains_key(owner) && self.0.len() >= MAX_MEMBERS || *owner == credentials.name {
+        if !self.0.contains_key(owner) && self.0.len() >= MAX_MEMBERS || owner == verifier.name() {
             return None;
         }
         let member = self.0.entry(Arc::clone(owner)).or_default();
@@ -327,8 +327,7 @@ impl MemberTable {
         }
         if key == CERTIFICATE_KEY {
             let certificate = Base64Bytes::from_base64(signed_value)?;
-            let is_authentic =
-                credentials.verify_member(&certificate).is_some_and(|member| member.name == *owner);
+            let is_authentic = verifier.current_owner(&certificate).as_ref() == Some(owner);
             let is_new = is_authentic && member.certificate != certificate;
             if is_new {
                 (member.certificate, member.is_removed) = (certificate, false);
@@ -345,8 +344,11 @@ impl MemberTable {
         }
         let signature = Base64Bytes(STANDARD_NO_PAD.decode(signature).ok()?);
         // The certificate was verified on arrival.
-        let is_authentic =
-            is_valid_signature(&member.certificate, &signing_input(owner, key, stamp, value), &signature);
+        let is_authentic = verifier.is_valid_signature(
+            &member.certificate,
+            &signing_input(owner, key, stamp, value),
+            &signature,
+        );
         let value: Arc<str> = value.into();
         if !is_authentic || !member.store_value(key, stamp, &value) {
             return None;
@@ -392,162 +394,5 @@ impl MemberTable {
         self.0.retain(|_, member| {
             now.saturating_duration_since(member.last_seen.unwrap_or(since)) < MEMBER_RETENTION
         });
-    }
-}
-
-#[cfg(test)]
-#[allow(clippy::disallowed_methods, reason = "virtual time needs a starting instant")]
-mod tests {
-    use super::*;
-
-    fn certificate_base64(credentials: &FleetCredentials) -> String {
-        credentials.certificate.to_base64()
-    }
-
-    #[test]
-    fn forged_and_replayed_values_are_rejected() {
-        let (own, start) = (FleetCredentials::create_fleet("ns1").unwrap(), Instant::now());
-        let (other, third) = (own.issue_credentials("ns2").unwrap(), own.issue_credentials("ns3").unwrap());
-        let mut members = MemberTable::default();
-        let mut receive = |owner: &str, key: &str, signed_value: &str, second| {
-            let now = start + Duration::from_secs(second);
-            let (owner, key, value) = (owner.into(), key.to_owned(), signed_value.to_owned());
-            let entry = GossipEntry { owner, generation: 1, key, value };
-            members.receive_entry(&own, &entry, 1_000_000, now).map(|(_, value)| value.to_string())
-        };
-        let signer = other.signer().unwrap();
-        let value = |key: &str, stamp, value: &str| sign_value(&signer, key, stamp, value);
-        assert_eq!(
-            receive("ns2", "a", &value("a", 1, "x"), 0),
-            None,
-            "the certificate has not been received yet"
-        );
-        assert_eq!(receive("ns2", CERTIFICATE_KEY, &certificate_base64(&third), 0), None);
-        assert!(receive("ns2", CERTIFICATE_KEY, &certificate_base64(&other), 0).is_some());
-        assert_eq!(
-            receive("ns2", HEARTBEAT_KEY, &value(HEARTBEAT_KEY, 1, "999200"), 0).as_deref(),
-            Some("999200")
-        );
-        assert_eq!(
-            receive("ns2", HEARTBEAT_KEY, &value(HEARTBEAT_KEY, 2, "1000200"), 0).as_deref(),
-            Some("1000200")
-        );
-        assert_eq!(receive("ns2", "a", &value("a", 7, "x y"), 0).as_deref(), Some("x y"));
-        assert_eq!(receive("ns2", "a", &value("a", 6, "older"), 1), None);
-        assert_eq!(receive("ns2", "a", &value("b", 8, "of another key"), 1), None);
-        assert!(receive("ns3", CERTIFICATE_KEY, &certificate_base64(&third), 1).is_some());
-        assert_eq!(receive("ns3", "a", &value("a", 9, "for another"), 1), None);
-        for invalid in ["", "1", "1 x", "zz == x", &value("a", 9, "x").replace('x', "y")] {
-            assert_eq!(receive("ns2", "a", invalid, 1), None, "{invalid}");
-        }
-        // After a long silence, a server whose clock was set back is accepted again.
-        assert_eq!(receive("ns2", "a", &value("a", 5, "anew"), 3600).as_deref(), Some("anew"));
-        let member = members.get("ns2").unwrap();
-        assert_eq!(
-            (member.clock_offset_ms, member.raw_value("a").map(|value| &**value)),
-            (200, Some("anew"))
-        );
-        assert!(
-            member.is_alive(start + Duration::from_secs(4)) && !member.is_alive(start + LIVENESS_TIMEOUT)
-        );
-        assert_eq!(member.raw_value(HEARTBEAT_KEY).map(|value| &**value), Some("1000200"));
-    }
-
-    #[test]
-    fn run_that_starts_behind_an_earlier_clock_is_reported_and_accepted_after_restamping() {
-        let (own, now) = (FleetCredentials::create_fleet("ns1").unwrap(), Instant::now());
-        let other = own.issue_credentials("ns2").unwrap();
-        let signer = other.signer().unwrap();
-        // The earlier run's clock was ahead from its start, or jumped ahead later.
-        for earlier_generation in [8999, 100] {
-            let mut members = MemberTable::default();
-            let mut receive = |generation, key: &str, value: &str| {
-                let (owner, key, value) = ("ns2".into(), key.to_owned(), value.to_owned());
-                let entry = GossipEntry { owner, generation, key, value };
-                let is_accepted = members.receive_entry(&own, &entry, 0, now).is_some();
-                (is_accepted, members.get("ns2").unwrap().clock_report)
-            };
-            let heartbeat = |stamp| sign_value(&signer, HEARTBEAT_KEY, stamp, "0");
-            receive(earlier_generation, CERTIFICATE_KEY, &certificate_base64(&other));
-            for stamp in [9000, 9001] {
-                assert_eq!(receive(earlier_generation, HEARTBEAT_KEY, &heartbeat(stamp)), (true, None));
-            }
-            let report = Some(ClockReport { generation: 200, used_clock: 9001 });
-            assert_eq!(receive(200, HEARTBEAT_KEY, &heartbeat(201)), (false, report));
-
-            let mut values = BTreeMap::from([
-                (CERTIFICATE_KEY.to_owned(), certificate_base64(&other)),
-                (HEARTBEAT_KEY.to_owned(), heartbeat(201)),
-                ("a".to_owned(), sign_value(&signer, "a", 250, "x y")),
-            ]);
-            restamp_values(&signer, &mut values, 9002);
-            assert_eq!(values[CERTIFICATE_KEY], certificate_base64(&other));
-            let (stamp, _, value) = split_signed_value(&values["a"]).unwrap();
-            assert_eq!((stamp, value), (9003, "x y"));
-            for key in [HEARTBEAT_KEY, "a"] {
-                assert_eq!(receive(9500, key, &values[key]), (true, report), "no report about the new run");
-            }
-        }
-    }
-
-    #[test]
-    fn downgraded_server_no_longer_counts_as_a_voter() {
-        let (own, now) = (FleetCredentials::create_fleet("ns1").unwrap(), Instant::now());
-        let other = own.issue_credentials("ns2").unwrap();
-        let (signer, mut members, mut stamp) = (other.signer().unwrap(), MemberTable::default(), 0);
-        let mut is_voter_after = |generation: u64, key: &str| {
-            stamp = generation.max(stamp) + 1;
-            let value = match key {
-                CERTIFICATE_KEY => certificate_base64(&other),
-                SYNC_KEY => sign_value(&signer, key, stamp, "{}"),
-                _ => sign_value(&signer, key, stamp, "0"),
-            };
-            let entry = GossipEntry { owner: "ns2".into(), generation, key: key.to_owned(), value };
-            assert!(members.receive_entry(&own, &entry, 0, now).is_some());
-            members.track_backlog(&entry);
-            members.get("ns2").unwrap().state.sync.is_some()
-        };
-        assert!(!is_voter_after(100, CERTIFICATE_KEY));
-        assert!(is_voter_after(100, SYNC_KEY));
-        for key in [HEARTBEAT_KEY, SYNC_KEY, HEARTBEAT_KEY, HEARTBEAT_KEY] {
-            assert!(is_voter_after(200, key), "a restart with the same release");
-        }
-        assert!(is_voter_after(300, HEARTBEAT_KEY));
-        assert!(!is_voter_after(300, HEARTBEAT_KEY), "a downgrade");
-        assert!(is_voter_after(400, SYNC_KEY), "another upgrade");
-    }
-
-    #[test]
-    fn long_value_is_split_within_the_gossip_limit_and_delivered_only_when_complete() {
-        let (own, now) = (FleetCredentials::create_fleet("ns1").unwrap(), Instant::now());
-        let other = own.issue_credentials("ns2").unwrap();
-        let signer = other.signer().unwrap();
-        let mut members = MemberTable::default();
-        let mut receive = |key: &str, value: &str| {
-            let (owner, key, value) = ("ns2".into(), key.to_owned(), value.to_owned());
-            members.receive_entry(&own, &GossipEntry { owner, generation: 1, key, value }, 0, now)
-        };
-        receive(CERTIFICATE_KEY, &certificate_base64(&other));
-        (1..3).for_each(|stamp| _ = receive(HEARTBEAT_KEY, &sign_value(&signer, HEARTBEAT_KEY, stamp, "0")));
-        let long = |letter: &str, len: usize| letter.repeat(len / letter.len());
-        for (stamp, len) in
-            (1..).zip([10, MAX_ENTRY_LEN - 300, MAX_ENTRY_LEN, 3 * MAX_ENTRY_LEN, 15 * MAX_ENTRY_LEN])
-        {
-            let value = long("é", len);
-            let parts = sign_and_split_value(&signer, "votes/sin", stamp, &value);
-            assert!(parts.iter().all(|(key, value)| key.len() + value.len() <= MAX_ENTRY_LEN));
-            let mut received: Vec<_> = parts.iter().rev().map(|(key, value)| receive(key, value)).collect();
-            assert_eq!(received.pop().flatten(), Some(("votes/sin".to_owned(), value.into())), "{len}");
-            assert!(received.iter().all(Option::is_none));
-        }
-        // Parts of two different values do not combine, and an old value cannot be replayed.
-        let [one, other] =
-            [6, 7].map(|stamp| sign_and_split_value(&signer, "a", stamp, &long("x", MAX_ENTRY_LEN)));
-        assert_eq!([receive(&one[0].0, &one[0].1), receive(&other[1].0, &other[1].1)], [None, None]);
-        assert!(receive("a", &sign_value(&signer, "a", 8, "short")).is_some());
-        assert_eq!(receive(&other[0].0, &other[0].1), None);
-        // A value above the limit stays in one entry, which gossip rejects under its own key.
-        let oversized = sign_and_split_value(&signer, "a", 9, &long("x", 16 * MAX_ENTRY_LEN));
-        assert_eq!((oversized.len(), &*oversized[0].0), (1, "a"));
     }
 }

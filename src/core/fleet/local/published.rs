@@ -6,20 +6,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Fleet, keys};
-use steerdns_core::base::lock::lock_ignore_poison;
-use steerdns_io::fleet::gossip::GossipPriority;
-use steerdns_io::fleet::member_state::{FAILBACK_KEY_PREFIX, LATENCY_KEY_PREFIX, VOTES_KEY_PREFIX};
+use super::{DNSSEC_KEY_PREFIX, FleetAction, LocalMember, StampedValue};
+use crate::base::time::ClockReading;
+use crate::fleet::gossip_entry::GossipPriority;
+use crate::fleet::member_state::{FAILBACK_KEY_PREFIX, LATENCY_KEY_PREFIX, VOTES_KEY_PREFIX};
 
 /// The prefixes of values that must be retracted. Loads, heartbeats and commands carry a timestamp and expire
 /// on their own.
 const RETRACTABLE_PREFIXES: [&str; 4] =
-    [VOTES_KEY_PREFIX, FAILBACK_KEY_PREFIX, LATENCY_KEY_PREFIX, keys::DNSSEC_KEY_PREFIX];
+    [VOTES_KEY_PREFIX, FAILBACK_KEY_PREFIX, LATENCY_KEY_PREFIX, DNSSEC_KEY_PREFIX];
 /// Retracts a value. Every release reads it as no vote, no failback state, no measurement and no key.
 const TOMBSTONE: &str = "";
 
 /// The last value that this server published for each key, or `None` if it dates from a previous run.
-#[derive(Default)]
+#[derive(Debug, Default)]
 pub(super) struct PublishedValues(BTreeMap<String, Option<String>>);
 
 impl PublishedValues {
@@ -50,23 +50,36 @@ impl PublishedValues {
     }
 }
 
-impl Fleet {
-    /// Gossips `value` under `key` to all fleet peers, unless it equals the value last published under that
-    /// key.
-    pub(super) fn publish_if_changed(&self, key: &str, value: &str, priority: GossipPriority) {
-        let has_changed = lock_ignore_poison(&self.view).published.record(key, value);
-        if has_changed {
-            self.publish(key, value, priority);
+impl LocalMember {
+    /// Gossips `value` to all peers.
+    pub fn publish(&mut self, key: &str, value: &str, priority: GossipPriority, time: ClockReading) {
+        let stamp = self.next_stamp(time);
+        self.actions.push(FleetAction::Publish(StampedValue {
+            key: key.into(),
+            stamp,
+            value: value.into(),
+            priority,
+        }));
+    }
+
+    /// Gossips `value`, unless it equals the last one that this function published under `key`.
+    pub fn publish_if_changed(
+        &mut self,
+        key: &str,
+        value: &str,
+        priority: GossipPriority,
+        time: ClockReading,
+    ) {
+        if self.published.record(key, value) {
+            self.publish(key, value, priority, time);
         }
     }
 
-    /// Gossips a tombstone for each published key that starts with `prefix` and describes something that is
-    /// gone, such as a removed cluster. `exists` is called with the rest of each key to decide that.
-    pub(super) fn retract_stale(&self, prefix: &str, exists: impl Fn(&str) -> bool) {
-        let stale = lock_ignore_poison(&self.view).published.stale_keys(prefix, exists);
-        for key in stale {
-            self.publish(&key, TOMBSTONE, GossipPriority::High);
-            lock_ignore_poison(&self.view).published.0.remove(&key);
+    /// Retracts each published key that starts with `prefix`, unless `exists` accepts the rest of the key.
+    pub fn retract_stale(&mut self, prefix: &str, exists: impl Fn(&str) -> bool, time: ClockReading) {
+        for key in self.published.stale_keys(prefix, exists) {
+            self.publish(&key, TOMBSTONE, GossipPriority::High, time);
+            self.published.0.remove(&key);
         }
     }
 }
@@ -74,7 +87,7 @@ impl Fleet {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use steerdns_core::health::quorum::ClusterVotes;
+    use crate::health::quorum::ClusterVotes;
 
     #[test]
     fn stale_value_from_a_previous_run_is_retracted_once() {

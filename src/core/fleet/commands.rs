@@ -14,8 +14,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::credentials::{Base64Bytes, FleetCredentials, FleetSigner};
-use steerdns_core::dns::wire::digest::stable_digest;
+use super::signing::{Base64Bytes, MemberSigner, MemberVerifier};
+use crate::dns::wire::digest::stable_digest;
 
 /// The maximum length of a command's JSON, in bytes. Other servers reject longer ones, so the author
 /// truncates the reason.
@@ -32,7 +32,7 @@ const MAX_CLOCK_AHEAD: Duration = Duration::from_secs(366 * 86_400);
 pub enum FleetCommand {
     /// An override; `verdict` is `drain`, `down`, `up` or `clear`.
     Override {
-        /// The affected nodes, as a [`NodeSelector`](steerdns_core::health::overrides::NodeSelector).
+        /// The affected nodes, as a [`NodeSelector`](crate::health::overrides::NodeSelector).
         target: String,
         /// The verdict to force on those nodes.
         verdict: String,
@@ -230,8 +230,8 @@ impl SignedCommand {
     /// long, truncates the operator's stated reason and then the operator's name.
     pub fn sign(
         mut envelope: CommandEnvelope,
-        credentials: &FleetCredentials,
-        signer: &FleetSigner,
+        verifier: &dyn MemberVerifier,
+        signer: &dyn MemberSigner,
     ) -> SignedCommand {
         let mut text = serde_json::to_string(&envelope).unwrap_or_default();
         while text.len() > MAX_COMMAND_LEN && !(envelope.why.is_empty() && envelope.who.is_empty()) {
@@ -244,7 +244,7 @@ impl SignedCommand {
             text = serde_json::to_string(&envelope).unwrap_or_default();
         }
         let signature = signer.sign(&signing_input(&text));
-        let wire = WireCommand { text, certificate: credentials.certificate.clone(), signature };
+        let wire = WireCommand { text, certificate: verifier.certificate().clone(), signature };
         SignedCommand { envelope, wire_json: serde_json::to_string(&wire).unwrap_or_default().into() }
     }
 
@@ -253,18 +253,18 @@ impl SignedCommand {
     /// it was not signed by the server that it names as its author.
     pub fn parse_and_verify(
         text: &str,
-        credentials: &FleetCredentials,
+        verifier: &dyn MemberVerifier,
         now: Duration,
     ) -> Option<SignedCommand> {
         let wire: WireCommand = serde_json::from_str(text).ok()?;
         let envelope: CommandEnvelope =
             serde_json::from_str(&wire.text).ok().filter(|_| wire.text.len() <= MAX_COMMAND_LEN)?;
         let ahead = Duration::from_micros(envelope.clock).saturating_sub(now);
-        let author =
-            credentials.verify_signature(&wire.certificate, &signing_input(&wire.text), &wire.signature)?;
+        let is_authentic = verifier.original_owner(&wire.certificate)? == envelope.author
+            && verifier.is_valid_signature(&wire.certificate, &signing_input(&wire.text), &wire.signature);
         let subject_matches =
             envelope.command == FleetCommand::Unknown || envelope.subject == envelope.command.subject();
-        (author.name == envelope.author && subject_matches && ahead < MAX_CLOCK_AHEAD)
+        (is_authentic && subject_matches && ahead < MAX_CLOCK_AHEAD)
             .then(|| SignedCommand { envelope, wire_json: text.into() })
     }
 }
@@ -302,74 +302,6 @@ pub(super) mod tests {
             why: "disk".into(),
             command,
         }
-    }
-
-    #[test]
-    fn command_is_accepted_only_if_its_author_signed_it() {
-        let first = FleetCredentials::create_fleet("ns1").unwrap();
-        let second = first.issue_credentials("ns2").unwrap();
-        let command = SignedCommand::sign(
-            override_envelope("ns2", 5, &[], "drain"),
-            &second,
-            &second.signer().unwrap(),
-        );
-        let now = Duration::from_secs(1);
-        assert_eq!(SignedCommand::parse_and_verify(&command.wire_json, &first, now), Some(command.clone()));
-        // Another server can neither modify the command nor impersonate its author.
-        let changed = command.wire_json.replace("drain", "clear");
-        assert_eq!(SignedCommand::parse_and_verify(&changed, &first, now), None);
-        let forged = SignedCommand::sign(
-            override_envelope("ns1", 5, &[], "drain"),
-            &second,
-            &second.signer().unwrap(),
-        );
-        assert_eq!(SignedCommand::parse_and_verify(&forged.wire_json, &first, now), None);
-        let ahead = SignedCommand::sign(
-            override_envelope("ns2", u64::MAX, &[], "drain"),
-            &second,
-            &second.signer().unwrap(),
-        );
-        assert_eq!(SignedCommand::parse_and_verify(&ahead.wire_json, &first, now), None);
-        assert_eq!(SignedCommand::parse_and_verify("{}", &first, now), None);
-    }
-
-    #[test]
-    fn command_with_a_long_reason_is_truncated_and_accepted() {
-        let own = FleetCredentials::create_fleet("ns1").unwrap();
-        let reason = "the disk ü\n".repeat(1000);
-        let command = SignedCommand::sign(
-            CommandEnvelope { why: reason.clone(), ..override_envelope("ns1", 5, &[], "drain") },
-            &own,
-            &own.signer().unwrap(),
-        );
-        assert_eq!(
-            SignedCommand::parse_and_verify(&command.wire_json, &own, Duration::ZERO),
-            Some(command.clone())
-        );
-        assert!(reason.starts_with(&command.envelope.why) && command.envelope.why.len() > 3000);
-    }
-
-    #[test]
-    fn command_from_a_newer_release_parses_as_unknown() {
-        let first = FleetCredentials::create_fleet("ns1").unwrap();
-        let command = FleetCommand::Scheduled {
-            target: "sin".into(),
-            verdict: "drain".into(),
-            from_ms: 1_799_546_400_000,
-            until_ms: None,
-        };
-        let envelope =
-            CommandEnvelope { subject: command.subject(), command, ..override_envelope("ns1", 5, &[], "") };
-        let signed = SignedCommand::sign(envelope.clone(), &first, &first.signer().unwrap());
-        assert_eq!(
-            SignedCommand::parse_and_verify(&signed.wire_json, &first, Duration::ZERO),
-            Some(signed.clone())
-        );
-        // What a release that does not know this command would parse.
-        let text =
-            serde_json::to_string(&envelope).unwrap().replace("\"what\":\"scheduled\"", "\"what\":\"newer\"");
-        let parsed: CommandEnvelope = serde_json::from_str(&text).unwrap();
-        assert_eq!((parsed.subject, parsed.command), (envelope.subject, FleetCommand::Unknown));
     }
 
     /// Checks that the time left on an operator's override stays correct if the issuing server's clock is

@@ -13,8 +13,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use steerdns_core::dns::wire::digest::stable_digest;
-use steerdns_core::observability::alert::notification::{AlertEvent, MAX_LISTED_ALERTS, Notification};
+use crate::dns::wire::digest::stable_digest;
+use crate::observability::alert::notification::{AlertEvent, MAX_LISTED_ALERTS, Notification};
 
 /// The prefix of the gossip keys of notification records.
 pub const NOTIFICATION_KEY_PREFIX: &str = "notice/";
@@ -235,7 +235,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use steerdns_core::observability::alert::message::test_notifications;
+    use crate::observability::alert::message::test_notifications;
 
     /// Builds the index of `logs`.
     fn index_of(logs: Vec<PeerNotificationLog>) -> PeerNotificationIndex {

@@ -4,25 +4,20 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::legacy_notifications;
-use super::peer_deliveries::PeerDeliveries;
-use crate::alerts::notifiers::{NotifierSet, QueueRevisions};
-use steerdns_core::observability::alert::incident_keys::IncidentKeys;
-use steerdns_core::observability::alert::notification::{AlertEvent, Notification};
-use steerdns_io::clock::{duration_to_millis, unix_now};
-use steerdns_io::fleet::notification_log::{
+use super::log::{
     DELIVERY_PROGRESS_KEY, DeliveryProgress, NOTIFICATION_KEY_PREFIX, NotificationRecord, PeerDeliveryStatus,
     notifier_id,
 };
+use super::peer_deliveries::PeerDeliveries;
+use super::{NotifierQueues, QueueRevisions, QueuedNotifications, legacy};
+use crate::observability::alert::incident_keys::IncidentKeys;
+use crate::observability::alert::notification::{AlertEvent, Notification};
 
 /// How long a notification is remembered. One for firing alerts is remembered at least until they resolve.
 pub(super) const NOTICE_RETENTION: Duration = Duration::from_secs(120);
 /// The maximum number of notices; the oldest are dropped beyond it. It exceeds the number of notifications
 /// when all clusters fail and recover.
 const MAX_NOTICES: u64 = 4096;
-
-/// The notifications that are still queued, by notifier name.
-type QueuedNotifications = BTreeMap<Arc<str>, Vec<Arc<Notification>>>;
 
 /// The notifications that this server is sending or has sent.
 pub(super) struct NotificationLog {
@@ -59,10 +54,8 @@ fn to_json(value: &impl serde::Serialize) -> String {
 }
 
 impl NotificationLog {
-    /// Creates an empty log of sent alert notifications, whose sequence numbers start at the current Unix
-    /// time in milliseconds, and queues its delivery progress to be gossiped to peers.
-    pub(super) fn new() -> NotificationLog {
-        let first_number = duration_to_millis(unix_now());
+    /// `first_number` must exceed the numbers of earlier runs.
+    pub(super) fn new(first_number: u64) -> NotificationLog {
         let delivered =
             DeliveryProgress { from: first_number, next: first_number, ..DeliveryProgress::default() };
         let unpublished = BTreeMap::from([(DELIVERY_PROGRESS_KEY.to_owned(), to_json(&delivered))]);
@@ -125,9 +118,9 @@ impl NotificationLog {
         &self,
         peers: &PeerDeliveries,
         incidents: &mut IncidentKeys,
-        dispatcher: &NotifierSet,
+        queues: &dyn NotifierQueues,
     ) {
-        let (running, undelivered) = (dispatcher.running_first_attempts(), dispatcher.undelivered());
+        let (running, undelivered) = (queues.running_first_attempts(), queues.undelivered());
         for SentNotification { notice, notification, notifiers, .. } in
             self.entries.iter().filter(|entry| entry.is_in_flight)
         {
@@ -142,36 +135,36 @@ impl NotificationLog {
                 if is_queued
                     && (may_open_incident || incidents.accept_peer_takeover(name, notification, &peer_key))
                 {
-                    dispatcher.cancel_pending(name, notification);
+                    queues.cancel_pending(name, notification);
                 }
             }
         }
     }
 
-    /// Updates the delivery progress from the queues of the alert destinations in `dispatcher`, and returns the
+    /// Updates the delivery progress from the queues of the alert destinations in `queues`, and returns the
     /// gossip keys and values about sent notifications that have changed since the last call.
     /// `has_legacy_peer` adds them in the previous release's format.
     pub(super) fn take_gossip_updates(
         &mut self,
-        dispatcher: &NotifierSet,
+        queues: &dyn NotifierQueues,
         has_legacy_peer: bool,
         now: Instant,
     ) -> BTreeMap<String, String> {
         let last = self.delivered.clone();
         if self.has_in_flight() {
-            let revisions = Some(dispatcher.queue_revisions());
+            let revisions = Some(queues.queue_revisions());
             if revisions != self.queue_revisions {
                 self.queue_revisions = revisions;
-                self.update_in_flight(&dispatcher.undelivered());
+                self.update_in_flight(&queues.undelivered());
             }
-            let sending = dispatcher.running_first_attempts().into_iter().map(|name| notifier_id(&name));
+            let sending = queues.running_first_attempts().into_iter().map(|name| notifier_id(&name));
             self.delivered.sending = sending.filter(|id| self.delivered.waiting.contains_key(id)).collect();
         }
         self.prune(now);
         if self.delivered != last || !self.unpublished.is_empty() {
             self.unpublished.insert(DELIVERY_PROGRESS_KEY.to_owned(), to_json(&self.delivered));
             if has_legacy_peer {
-                self.unpublished.extend(legacy_notifications::legacy_gossip_values(&self.entries, now));
+                self.unpublished.extend(legacy::legacy_gossip_values(&self.entries, now));
             }
         }
         std::mem::take(&mut self.unpublished)

@@ -1,0 +1,85 @@
+//! The logical clocks that order a member's values and the fleet's commands, whatever the wall clocks do.
+
+use std::time::{Duration, Instant};
+
+use super::{FleetAction, LocalMember, PERSIST_INTERVAL, to_json};
+use crate::base::time::ClockReading;
+use crate::fleet::clock_report::{CLOCK_REPORT_PREFIX, ClockReport};
+use crate::fleet::gossip_entry::GossipPriority;
+
+/// The minimum time between two recoveries. Two live servers with the same name would otherwise outbid each
+/// other constantly, and peers retain every gossip generation for minutes.
+const MIN_RECOVERY_INTERVAL: Duration = Duration::from_secs(10);
+/// How many stamps are reserved for signing the published values again. Peers accept far fewer values.
+const RESERVED_STAMPS: u64 = 1_000_000;
+/// Higher clock values are ignored: no real clock reaches them, and the clock must have room to advance.
+const MAX_REPORTED_CLOCK: u64 = u64::MAX / 2;
+
+/// If the wall clock was set back, continues from the `stored` clock, and skips the stamps that were issued after
+/// it was saved.
+pub(super) fn initial_clock(stored: u64, time: ClockReading) -> u64 {
+    let margin = u64::try_from(2 * PERSIST_INTERVAL.as_micros()).unwrap_or(u64::MAX);
+    if time.unix_micros() >= stored { time.unix_micros() } else { stored.saturating_add(margin) }
+}
+
+impl LocalMember {
+    /// Returns the logical clock. Before anything is published, it is the first generation of the gossip engine.
+    pub fn clock(&self) -> u64 {
+        self.clock
+    }
+
+    /// Returns the clock for the next operator command: Unix microseconds, but greater than that of any command
+    /// seen so far.
+    ///
+    /// It follows the median of the members' wall clocks. Otherwise, a command from a member whose clock is
+    /// hours ahead would outrank all others for hours.
+    pub fn next_command_clock(&mut self, time: ClockReading) -> u64 {
+        let alive = self.peers.iter().filter(|(_, peer)| peer.is_alive(time.instant));
+        let mut offsets_ms: Vec<i64> = alive.map(|(_, peer)| peer.clock_offset_ms).chain([0]).collect();
+        offsets_ms.sort_unstable();
+        let median_us = offsets_ms[(offsets_ms.len() - 1) / 2].saturating_mul(1000);
+        let max_clock = &mut self.commands.max_clock;
+        *max_clock = time.unix_micros().saturating_add_signed(median_us).max(max_clock.saturating_add(1));
+        *max_clock
+    }
+
+    pub(super) fn next_stamp(&mut self, time: ClockReading) -> u64 {
+        self.clock = time.unix_micros().max(self.clock.saturating_add(1));
+        self.clock
+    }
+
+    pub(super) fn publish_clock_reports(&mut self, time: ClockReading) {
+        let reports: Vec<(String, ClockReport)> = self
+            .peers
+            .iter()
+            .filter_map(|(name, peer)| Some((format!("{CLOCK_REPORT_PREFIX}{name}"), peer.clock_report?)))
+            .collect();
+        for (key, report) in reports {
+            self.publish_if_changed(&key, &to_json(&report), GossipPriority::High, time);
+        }
+    }
+
+    /// Advances the clock if a peer has published a [`ClockReport`] about the running `generation`.
+    pub(super) fn recover_clock(&mut self, generation: u64, now: Instant) {
+        if self
+            .clock_recovered_at
+            .is_some_and(|time| now.saturating_duration_since(time) < MIN_RECOVERY_INTERVAL)
+        {
+            return;
+        }
+        let key = format!("{CLOCK_REPORT_PREFIX}{}", self.settings.name);
+        let used_clock = self
+            .peers
+            .iter()
+            .filter_map(|(_, peer)| serde_json::from_str::<ClockReport>(peer.raw_value(&key)?).ok())
+            .filter(|report| report.generation == generation && report.used_clock <= MAX_REPORTED_CLOCK)
+            .map(|report| report.used_clock)
+            .max();
+        let Some(used_clock) = used_clock else { return };
+        let first_stamp = self.clock.max(used_clock).saturating_add(1);
+        self.clock = first_stamp.saturating_add(RESERVED_STAMPS);
+        (self.clock_recovered_at, self.persisted) = (Some(now), None);
+        let lag = Duration::from_micros(used_clock.saturating_sub(generation));
+        self.actions.push(FleetAction::RestartGossip { first_stamp, clock: self.clock, lag });
+    }
+}

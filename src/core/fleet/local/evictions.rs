@@ -1,0 +1,40 @@
+//! Exchanges eviction claims with the fleet, so that only one nameserver evicts the clients of a node. The
+//! servers take the same turns as for [notifications](crate::fleet::notifications).
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+use std::time::Instant;
+
+use super::{LocalMember, to_json};
+use crate::base::time::ClockReading;
+use crate::fleet::gossip_entry::GossipPriority;
+use crate::fleet::member_state::EVICTIONS_KEY;
+use crate::observability::eviction::claim::{EvictionClaims, FleetEvictions, PeerEvictions};
+
+/// The maximum number of claims that a server publishes, so that they fit into one gossip value. Older ones
+/// are omitted; the peers that were running at the time have recorded them.
+const MAX_PUBLISHED_CLAIMS: usize = 1024;
+
+impl LocalMember {
+    /// Returns the input for the eviction manager.
+    pub fn evictions(&self, now: Instant) -> FleetEvictions {
+        let peers = self.peers.iter().map(|(name, peer)| PeerEvictions {
+            server: Arc::clone(name),
+            is_reachable: self.is_reachable(name, peer, now),
+            claims: Arc::clone(&peer.state.evictions),
+        });
+        FleetEvictions {
+            turn_delay: self.turn_delay(),
+            is_discovering: self.is_discovering(now),
+            peers: peers.collect(),
+        }
+    }
+
+    /// Publishes the newest of `claims`.
+    pub fn publish_evictions(&mut self, claims: &EvictionClaims, time: ClockReading) {
+        let mut newest: Vec<_> = claims.iter().collect();
+        newest.sort_by_key(|(_, claim)| Reverse(claim.id));
+        newest.truncate(MAX_PUBLISHED_CLAIMS);
+        self.publish_if_changed(EVICTIONS_KEY, &to_json(&newest), GossipPriority::Immediate, time);
+    }
+}

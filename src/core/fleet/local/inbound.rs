@@ -1,0 +1,263 @@
+//! Decides which operator commands from peers and from the previous run to apply, and what each one does here.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use serde_json::Value;
+
+use super::outbound::{CommandIssuer, override_command};
+use super::{FleetAction, LocalMember};
+use crate::authority::snapshot::Snapshot;
+use crate::base::time::{ClockReading, duration_to_millis};
+use crate::dns::dynamic::rrset_write::{ChallengeLease, ChangeAuthor, RrsetWrite};
+use crate::dns::wire::name::Name;
+use crate::fleet::command_store::MergeOutcome;
+use crate::fleet::commands::{CommandEnvelope, FleetCommand, SignedCommand};
+use crate::fleet::signing::{Base64Bytes, MemberSigner, MemberVerifier};
+use crate::health::overrides::{
+    ClearScope, FleetStamp, NodeSelector, OverrideChange, RuntimeOverride, ScheduledStart,
+};
+use crate::observability::alert::message::{format_rfc3339, humanize_rfc3339};
+use crate::topology::cluster::OverrideKind;
+
+/// A peer's command that is news to this member.
+#[derive(Debug)]
+pub struct ReceivedCommand {
+    /// The command.
+    pub signed: SignedCommand,
+    /// Whether it must be applied and then passed to [`LocalMember::confirm_command`]. The author of a losing
+    /// command receives the winning one by gossip, and applies it itself.
+    pub wins: bool,
+    /// A warning if the command conflicts with another.
+    pub conflict: Option<String>,
+}
+
+/// What a command does on this server.
+#[derive(Debug)]
+pub enum CommandEffect {
+    /// Set or clear an override.
+    Override(OverrideChange),
+    /// Add or remove an ACME challenge.
+    Challenge(RrsetWrite),
+    /// Serve this Git commit, or follow the branch again.
+    PinCommit(Option<String>),
+    /// Revoke this public key of the member with this name.
+    Revoke(Arc<str>, Base64Bytes),
+}
+
+impl LocalMember {
+    /// Loads and republishes the `stored` commands of the previous run. Returns those that must be applied, which
+    /// excludes the overrides that `snapshot` has from their own state file.
+    pub fn restore_commands(
+        &mut self,
+        stored: &[Arc<str>],
+        snapshot: &Snapshot,
+        signer: &dyn MemberSigner,
+        verifier: &dyn MemberVerifier,
+        time: ClockReading,
+    ) -> Vec<CommandEnvelope> {
+        // A command that fails verification is from another fleet, and so are the overrides.
+        let mut is_same_fleet = true;
+        for text in stored {
+            match SignedCommand::parse_and_verify(text, verifier, time.unix_time) {
+                Some(signed) => _ = self.commands.merge_command(signed),
+                None => is_same_fleet = false,
+            }
+        }
+        for runtime in snapshot.overrides.iter().chain(&snapshot.scheduled).filter(|_| is_same_fleet) {
+            let issuer = CommandIssuer { who: &runtime.operator, reason: &runtime.reason, signer, verifier };
+            self.reissue_if_lost(runtime, issuer, time);
+        }
+        let commands: Vec<SignedCommand> = self.commands.commands().cloned().collect();
+        commands.iter().for_each(|signed| self.publish_command(signed, time));
+        let envelopes = commands.into_iter().map(|signed| signed.envelope);
+        envelopes.filter(|envelope| !is_restored(envelope, snapshot, time.unix_ms())).collect()
+    }
+
+    /// Returns the next command that needs attention. Issue no command until it has been confirmed.
+    pub fn next_command(
+        &mut self,
+        verifier: &dyn MemberVerifier,
+        time: ClockReading,
+    ) -> Option<ReceivedCommand> {
+        loop {
+            let text = self.received_commands.pop_front()?;
+            let Some(signed) = SignedCommand::parse_and_verify(&text, verifier, time.unix_time) else {
+                continue;
+            };
+            let (wins, conflict) = match self.commands.merge_command(signed.clone()) {
+                MergeOutcome::Ignored => continue,
+                MergeOutcome::Applied => (true, None),
+                MergeOutcome::Conflict { wins: true, other } => {
+                    (true, Some(format_conflict(&signed.envelope, &other)))
+                }
+                MergeOutcome::Conflict { wins: false, other } => {
+                    (false, Some(format_conflict(&other, &signed.envelope)))
+                }
+            };
+            self.running_imports += usize::from(wins);
+            return Some(ReceivedCommand { signed, wins, conflict });
+        }
+    }
+
+    /// Republishes a received command, which peers take to mean that it is in effect here. The caller must then
+    /// persist [`LocalMember::commands_to_store`].
+    pub fn confirm_command(&mut self, signed: &SignedCommand, time: ClockReading) {
+        self.running_imports = self.running_imports.saturating_sub(1);
+        self.publish_command(signed, time);
+    }
+
+    /// Translates a command to this server's clocks. The error is a message for the audit log.
+    pub fn command_effect(
+        &self,
+        envelope: &CommandEnvelope,
+        time: ClockReading,
+    ) -> Result<CommandEffect, String> {
+        let offset_ms = self.peers.get(&envelope.author).map_or(0, |author| author.clock_offset_ms);
+        let remaining = |until_ms: u64| envelope.remaining_time(until_ms, time.unix_ms(), offset_ms);
+        let change = |target: &str, verdict: &str, start: Option<ScheduledStart>, until: Option<Instant>| {
+            let target = NodeSelector::parse(target)?;
+            Ok(CommandEffect::Override(match OverrideKind::parse(verdict) {
+                Some(kind) => OverrideChange::Set(RuntimeOverride {
+                    target,
+                    kind,
+                    reason: (&*envelope.why).into(),
+                    operator: (&*envelope.who).into(),
+                    since: time
+                        .instant
+                        .checked_sub(envelope.age(time.unix_ms(), offset_ms))
+                        .unwrap_or(time.instant),
+                    scheduled_start: start,
+                    until,
+                    stamp: Some(FleetStamp { clock: envelope.clock, author: Arc::clone(&envelope.author) }),
+                }),
+                None => OverrideChange::Clear(target, ClearScope::Fleet(start.map(|start| start.unix_ms))),
+            }))
+        };
+        match &envelope.command {
+            FleetCommand::Override { target, verdict, until_ms } => {
+                change(target, verdict, None, until_ms.map(|until_ms| time.instant + remaining(until_ms)))
+            }
+            FleetCommand::Scheduled { target, verdict, from_ms, until_ms } => {
+                // Use this server's clock: it may be adjusted before the start time, and will be right when it
+                // matters.
+                let start = ScheduledStart::new(*from_ms, time.unix_time, time.instant);
+                let length = |until_ms: u64| Duration::from_millis(until_ms.saturating_sub(*from_ms));
+                change(
+                    target,
+                    verdict,
+                    Some(start),
+                    until_ms.map(|until_ms| start.instant + length(until_ms)),
+                )
+            }
+            FleetCommand::AcmeChallenge { name, rdata, until_ms, client, .. } => {
+                let owner = Name::parse(name, None).map_err(|error| error.to_string())?;
+                let lease =
+                    until_ms.map(remaining).filter(|left| !left.is_zero()).map(|left| ChallengeLease {
+                        until_ms: duration_to_millis(time.unix_time + left),
+                        client: client.clone(),
+                    });
+                let author = ChangeAuthor {
+                    clock: envelope.clock,
+                    server: Arc::clone(&envelope.author),
+                    at_ms: envelope.at_ms,
+                    who: (&*envelope.who).into(),
+                    from: "fleet".into(),
+                };
+                Ok(CommandEffect::Challenge(RrsetWrite::from_acme_challenge(
+                    owner,
+                    &rdata.0,
+                    lease,
+                    Arc::new(author),
+                )))
+            }
+            FleetCommand::Commit { pin } => Ok(CommandEffect::PinCommit(pin.clone())),
+            FleetCommand::Removed { server, key } => {
+                Ok(CommandEffect::Revoke(Arc::clone(server), key.clone()))
+            }
+            FleetCommand::Unknown => Err(
+                "relayed the command without applying it because this steerdns version does not support it"
+                    .into(),
+            ),
+        }
+    }
+
+    pub(super) fn queue_command(&mut self, subject: &str, text: Arc<str>) {
+        if self.commands.command_for(subject).is_none_or(|known| known.wire_json != text) {
+            self.received_commands.push_back(text);
+            self.actions.push(FleetAction::ApplyCommands);
+        }
+    }
+
+    /// Returns whether commands or DNSSEC keys from peers have yet to take effect.
+    pub(super) fn is_importing(&self) -> bool {
+        self.running_imports > 0 || !self.received_commands.is_empty()
+    }
+
+    /// Overrides and commands are saved in separate files, so a crash or a full disk can leave a fleet-wide
+    /// override without its command. Unless another member has that, it would stay local.
+    fn reissue_if_lost(&mut self, runtime: &RuntimeOverride, issuer: CommandIssuer<'_>, time: ClockReading) {
+        let Some(stamp) = &runtime.stamp else { return };
+        let command = override_command(runtime, time);
+        let stored = self.commands.command_for(&command.subject());
+        if stored.is_none_or(|stored| stored.envelope.rank() < (stamp.clock, &*stamp.author)) {
+            // The original outranks this copy, in case a member still has it.
+            let signed = self.sign_command(command, stamp.clock.saturating_sub(1), issuer, time);
+            self.commands.merge_command(signed);
+        }
+    }
+}
+
+fn is_restored(envelope: &CommandEnvelope, snapshot: &Snapshot, now_ms: u64) -> bool {
+    let (target, from_ms) = match &envelope.command {
+        FleetCommand::Override { target, .. } => (target, None),
+        FleetCommand::Scheduled { target, from_ms, .. } => (target, Some(*from_ms)),
+        other => return *other == FleetCommand::Unknown,
+    };
+    let found = snapshot.overrides.iter().chain(&snapshot.scheduled).find(|runtime| {
+        let identity = runtime.identity();
+        identity.is_fleet_wide && identity.start_unix_ms == from_ms && identity.target.to_string() == *target
+    });
+    match found.and_then(|runtime| runtime.stamp.as_ref()) {
+        Some(stamp) => (stamp.clock, &*stamp.author) == envelope.rank(),
+        None => {
+            envelope.command.is_cancellation()
+                || envelope.command.expires_at_ms().is_some_and(|end| end <= now_ms)
+        }
+    }
+}
+
+fn format_conflict(winner: &CommandEnvelope, loser: &CommandEnvelope) -> String {
+    let [winner, loser] = [winner, loser].map(|envelope| {
+        format!(
+            "{} (issued on {} at logical time {})",
+            format_command(envelope),
+            envelope.author,
+            envelope.clock
+        )
+    });
+    format!("concurrent fleet commands conflict: {winner} takes precedence over {loser}")
+}
+
+/// Formats a command the way an operator would type it.
+fn format_command(envelope: &CommandEnvelope) -> String {
+    match &envelope.command {
+        FleetCommand::Override { target, verdict, .. } => format!("`{verdict} {target}`"),
+        FleetCommand::Scheduled { target, verdict, from_ms, .. } => {
+            format!(
+                "`{verdict} {target}` scheduled for {}",
+                humanize_rfc3339(&format_rfc3339(Duration::from_millis(*from_ms)))
+            )
+        }
+        FleetCommand::AcmeChallenge { name, until_ms, .. } => {
+            format!(
+                "{} an ACME challenge at `{name}`",
+                if until_ms.is_some() { "adding" } else { "removing" }
+            )
+        }
+        FleetCommand::Commit { pin: Some(pin) } => format!("`rollback {pin}`"),
+        FleetCommand::Commit { pin: None } => "`rollback --resume`".into(),
+        FleetCommand::Removed { server, .. } => format!("`fleet remove {server}`"),
+        FleetCommand::Unknown => Value::from(&*envelope.subject).to_string(),
+    }
+}

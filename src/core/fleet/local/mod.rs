@@ -1,0 +1,340 @@
+//! This server as a member of its fleet.
+//!
+//! ```text
+//! snapshot --votes--> gossip --> peers               gossip --peers' votes--> quorum --> publisher
+//! operator command, once applied --outbound--> gossip --inbound--> peers' publishers, disks and audit logs
+//! ```
+
+mod clock;
+pub mod consistency;
+mod evictions;
+pub mod inbound;
+mod loads;
+pub mod outbound;
+mod published;
+pub mod sync_state;
+mod votes;
+
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use serde::{Deserialize, Serialize};
+
+use self::consistency::Divergence;
+use self::published::PublishedValues;
+use self::sync_state::StoredFleetSync;
+use self::votes::PublishedVotes;
+use super::command_store::CommandStore;
+use super::gossip_entry::{GossipEntry, GossipPriority};
+use super::key_election::KeyElectionResult;
+use super::member_state::{LINKS_KEY, MemberSummary, split_gossip_key};
+use super::members::{CERTIFICATE_KEY, FleetMember, HEARTBEAT_KEY, MemberTable};
+use super::notifications::{PeerReports, TURN_INTERVAL};
+use super::signing::{Base64Bytes, MemberVerifier};
+use crate::base::time::ClockReading;
+use crate::health::quorum::Quorum;
+
+/// How often a member sends a heartbeat.
+pub const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
+/// The gossip key prefix for DNSSEC keys.
+pub const DNSSEC_KEY_PREFIX: &str = "keys/";
+/// The gossip key prefix under which the member with the CA key publishes renewed certificates.
+pub const RENEWED_CERT_PREFIX: &str = "renewed/";
+const COMMAND_PREFIX: &str = "word/";
+const REGION_KEY: &str = "region";
+const PERSIST_INTERVAL: Duration = Duration::from_secs(60);
+/// Peers that are seen within this time after startup are assumed to have been running before this server.
+const DISCOVERY_PERIOD: Duration = Duration::from_secs(5);
+
+/// The settings that a member's decisions depend on.
+#[derive(Clone, Debug, Default)]
+pub struct MemberSettings {
+    /// The name in the fleet.
+    pub name: Arc<str>,
+    /// The probe region, or an empty string.
+    pub region: Arc<str>,
+    /// The Git fetch interval, or zero without a repository.
+    pub fetch_interval: Duration,
+    /// Whether all members have the CA key. `peers` then lists the whole fleet.
+    pub has_shared_ca: bool,
+}
+
+/// What a fleet member needs from its previous run.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoredFleetState {
+    /// The highest timestamp of any value that this server has published, in Unix microseconds. Other members
+    /// ignore values without a higher timestamp, even after this server's wall clock was set back.
+    pub clock: u64,
+    /// The other members and their base64 certificates, so that a member that stays silent is noticed and can
+    /// be removed.
+    pub members: BTreeMap<Arc<str>, String>,
+    /// The keys of the values that this server has published, which it must retract once their subjects are
+    /// gone.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    #[serde(rename = "told")]
+    pub published_keys: BTreeSet<String>,
+    /// The members that are known to replicate individual records. Any other member may still run a legacy
+    /// release.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub upgraded: BTreeSet<Arc<str>>,
+}
+
+/// What a [`LocalMember`] needs done. Actions must be performed in order.
+#[derive(Debug)]
+pub enum FleetAction {
+    /// Sign this value and give it to the gossip engine.
+    Publish(StampedValue),
+    /// Restart the gossip engine, because peers ignore this run's values.
+    RestartGossip {
+        /// The stamp from which all values are signed again.
+        first_stamp: u64,
+        /// The new generation must exceed this.
+        clock: u64,
+        /// How far the logical clock was behind.
+        lag: Duration,
+    },
+    /// Write this to the state directory.
+    Persist(StoredFleetState),
+    /// Connect to this member at this address.
+    Dial(Arc<str>, SocketAddr),
+    /// Call [`LocalMember::next_command`].
+    ApplyCommands,
+    /// Store the DNSSEC key that this peer published as this JSON, then call [`LocalMember::finish_key_import`].
+    ImportKey(Arc<str>, Arc<str>),
+    /// Adopt this renewed certificate, if it is valid.
+    InstallCertificate(Base64Bytes),
+    /// Record a node's load, which a peer received or probed.
+    RecordLoad {
+        /// The cluster's key.
+        cluster: Arc<str>,
+        /// The node's key.
+        node: Arc<str>,
+        /// The fraction of its capacity in use.
+        used: f64,
+        /// When the node reported the load.
+        reported_at: Instant,
+    },
+}
+
+/// A value of this member that has yet to be signed.
+#[derive(Debug)]
+pub struct StampedValue {
+    /// The gossip key.
+    pub key: String,
+    /// Higher than the stamps of all earlier values.
+    pub stamp: u64,
+    /// The value.
+    pub value: String,
+    /// How urgently the peers need the value.
+    pub priority: GossipPriority,
+}
+
+/// A member's view of its fleet, and what it has published.
+#[derive(Debug)]
+pub struct LocalMember {
+    settings: MemberSettings,
+    started_at: Instant,
+    actions: Vec<FleetAction>,
+    peers: MemberTable,
+    /// The peers with a direct connection, and their addresses if this server dialed them.
+    connections: Vec<(Arc<str>, Option<SocketAddr>)>,
+    /// The logical clock: the highest stamp of any value that this server has published.
+    clock: u64,
+    clock_recovered_at: Option<Instant>,
+    /// When the state was last persisted, with its number of members and the upgraded ones. `None` if it is due.
+    persisted: Option<(Instant, usize, BTreeSet<Arc<str>>)>,
+    published: PublishedValues,
+    published_votes: PublishedVotes,
+    /// The load last published for each cluster and node, and when.
+    published_loads: HashMap<(Arc<str>, Arc<str>), (f64, Instant)>,
+    commands: CommandStore,
+    /// The commands from peers that have not been verified yet, in wire form.
+    received_commands: VecDeque<Arc<str>>,
+    /// How many commands and DNSSEC keys from peers are being applied or stored.
+    running_imports: usize,
+    quorum: Arc<Quorum>,
+    stored_sync: StoredFleetSync,
+    /// The elections for the zones that this server needs DNSSEC keys for, by zone ID.
+    key_elections: HashMap<String, KeyElectionResult>,
+    summary: MemberSummary,
+    divergence: Divergence,
+}
+
+impl LocalMember {
+    /// Starts a run with what the previous one saved.
+    pub fn new(
+        settings: MemberSettings,
+        stored: StoredFleetState,
+        stored_sync: StoredFleetSync,
+        time: ClockReading,
+    ) -> LocalMember {
+        let mut peers = MemberTable::default();
+        for (name, certificate) in &stored.members {
+            peers.restore_member(name, Base64Bytes::from_base64(certificate).unwrap_or_default());
+        }
+        LocalMember {
+            settings,
+            started_at: time.instant,
+            actions: Vec::new(),
+            peers,
+            connections: Vec::new(),
+            clock: clock::initial_clock(stored.clock, time),
+            clock_recovered_at: None,
+            persisted: None,
+            published: PublishedValues::from_previous_run(stored.published_keys),
+            published_votes: PublishedVotes::default(),
+            published_loads: HashMap::new(),
+            commands: CommandStore::default(),
+            received_commands: VecDeque::new(),
+            running_imports: 0,
+            quorum: Arc::default(),
+            stored_sync,
+            key_elections: HashMap::new(),
+            summary: MemberSummary::default(),
+            divergence: Divergence::default(),
+        }
+    }
+
+    /// Returns the actions that have accumulated since the last call.
+    pub fn take_actions(&mut self) -> Vec<FleetAction> {
+        std::mem::take(&mut self.actions)
+    }
+
+    /// Returns what is known about the other members.
+    pub fn peers(&self) -> &MemberTable {
+        &self.peers
+    }
+
+    /// Discards everything about a peer that was removed from the fleet.
+    pub fn remove_peer(&mut self, name: &Arc<str>) {
+        self.peers.mark_removed(name);
+    }
+
+    /// Replaces the list of peers with a direct connection.
+    pub fn set_connections(&mut self, connections: Vec<(Arc<str>, Option<SocketAddr>)>) {
+        self.connections = connections;
+    }
+
+    /// Returns whether this server has only just started, and may not know all of its peers yet.
+    pub fn is_discovering(&self, now: Instant) -> bool {
+        now.saturating_duration_since(self.started_at) < DISCOVERY_PERIOD
+    }
+
+    /// During discovery, a connection is sufficient, because the second heartbeat would take another second.
+    pub fn is_reachable(&self, name: &str, peer: &FleetMember, now: Instant) -> bool {
+        peer.is_alive(now) || self.is_discovering(now) && self.is_connected(name)
+    }
+
+    /// Publishes this server's region.
+    pub fn publish_region(&mut self, time: ClockReading) {
+        let region = Arc::clone(&self.settings.region);
+        self.publish(REGION_KEY, &region, GossipPriority::Normal, time);
+    }
+
+    /// Does the work that is due every [`HEARTBEAT_INTERVAL`]. `generation` is that of the running gossip engine,
+    /// and `upgraded` is stored as [`StoredFleetState::upgraded`].
+    pub fn send_heartbeat(&mut self, generation: u64, upgraded: &BTreeSet<Arc<str>>, time: ClockReading) {
+        self.publish(HEARTBEAT_KEY, &time.unix_ms().to_string(), GossipPriority::Immediate, time);
+        self.publish_clock_reports(time);
+        self.recover_clock(generation, time.instant);
+        self.persist_if_due(upgraded, time.instant);
+        let addresses: BTreeMap<_, _> =
+            self.connections.iter().filter_map(|(name, address)| Some((name, (*address)?))).collect();
+        self.publish_if_changed(LINKS_KEY, &to_json(&addresses), GossipPriority::Normal, time);
+        self.peers.prune_silent(self.started_at, time.instant);
+        let advertised = self.peers.iter().flat_map(|(_, peer)| &peer.state.links);
+        let missing =
+            advertised.filter(|(name, _)| **name != *self.settings.name && !self.is_connected(name));
+        let dials: Vec<_> =
+            missing.map(|(name, address)| FleetAction::Dial(name.as_str().into(), *address)).collect();
+        self.actions.extend(dials);
+    }
+
+    /// Handles a value that its owner pushed directly.
+    pub fn receive_pushed(&mut self, entry: &GossipEntry, verifier: &dyn MemberVerifier, time: ClockReading) {
+        let Some((key, value)) = self.peers.receive_entry(verifier, entry, time.unix_ms(), time.instant)
+        else {
+            return;
+        };
+        match split_gossip_key(&key) {
+            (CERTIFICATE_KEY, _) => {
+                for (key, value) in self.peers.take_unverified(&entry.owner) {
+                    self.receive_pushed(&GossipEntry { key, value, ..entry.clone() }, verifier, time);
+                }
+            }
+            (COMMAND_PREFIX, subject) => self.queue_command(subject, value),
+            (DNSSEC_KEY_PREFIX, _) => {
+                self.running_imports += 1;
+                self.actions.push(FleetAction::ImportKey(Arc::clone(&entry.owner), value));
+            }
+            (RENEWED_CERT_PREFIX, name) if *name == *self.settings.name => {
+                self.actions.extend(serde_json::from_str(&value).map(FleetAction::InstallCertificate));
+            }
+            (loads::LOAD_PREFIX, node) => {
+                self.actions.extend(self.parse_load(&entry.owner, node, &value, time))
+            }
+            _ => {}
+        }
+    }
+
+    /// Handles a value that the gossip engine delivered, in its owner's write order.
+    pub fn receive_gossiped(
+        &mut self,
+        entry: &GossipEntry,
+        verifier: &dyn MemberVerifier,
+        time: ClockReading,
+    ) {
+        self.receive_pushed(entry, verifier, time);
+        self.peers.track_backlog(entry);
+    }
+
+    /// Reports that the first attempt at a [`FleetAction::ImportKey`] has ended.
+    pub fn finish_key_import(&mut self) {
+        self.running_imports = self.running_imports.saturating_sub(1);
+    }
+
+    /// Returns the input for the deduplication of notifications.
+    pub fn notification_reports(&self, now: Instant) -> PeerReports {
+        PeerReports::new(&self.peers, self.turn_delay(), now)
+    }
+
+    /// Returns how long this member waits for others to send a notification or start an eviction. The reachable
+    /// members take turns in name order.
+    fn turn_delay(&self) -> Duration {
+        let earlier = self.quorum.peers.iter().filter(|peer| peer.name < self.settings.name);
+        TURN_INTERVAL * u32::try_from(earlier.count()).unwrap_or(u32::MAX)
+    }
+
+    fn is_connected(&self, name: &str) -> bool {
+        self.connections.iter().any(|(connected, _)| **connected == *name)
+    }
+
+    /// A change of the members or their versions is saved at once, because after a restart, the merge rules for
+    /// records depend on them.
+    fn persist_if_due(&mut self, upgraded: &BTreeSet<Arc<str>>, now: Instant) {
+        let count = self.peers.iter().count();
+        if self.persisted.as_ref().is_some_and(|(time, last_count, last_upgraded)| {
+            now.saturating_duration_since(*time) < PERSIST_INTERVAL
+                && (*last_count, last_upgraded) == (count, upgraded)
+        }) {
+            return;
+        }
+        self.persisted = Some((now, count, upgraded.clone()));
+        self.actions.push(FleetAction::Persist(StoredFleetState {
+            clock: self.clock,
+            members: self
+                .peers
+                .iter()
+                .map(|(name, peer)| (Arc::clone(name), peer.certificate().to_base64()))
+                .collect(),
+            published_keys: self.published.retractable_keys(),
+            upgraded: upgraded.clone(),
+        }));
+    }
+}
+
+fn to_json(value: &impl Serialize) -> String {
+    serde_json::to_string(value).unwrap_or_default()
+}

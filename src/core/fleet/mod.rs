@@ -1,0 +1,30 @@
+//! What a member of a fleet decides. A fleet is a group of nameservers that serve the same zones and share
+//! their observations and operator commands.
+//!
+//! Events and time go in, and actions come out. `server/fleet` performs the actions, and
+//! `tests/core/fleet_simulation` runs whole fleets on this code under overlapping faults.
+//!
+//! | module | purpose |
+//! | --- | --- |
+//! | [`lifecycle`] | the phases of startup, handover and shutdown; readiness |
+//! | [`join_state`] | whether this server has joined its fleet, and if not, why |
+//! | [`local`] | this server as a member: what it publishes, and what follows from its peers' values |
+//! | [`notifications`] | which member notifies a receiver, and with which incident key |
+//! | [`members`], [`member_state`] | each peer's verified values, and whether it is alive |
+//! | [`commands`], [`command_store`] | signed operator commands; the newest for each subject is in effect |
+//! | [`key_election`] | which member generates a zone's first DNSSEC keys |
+//! | [`clock_report`] | lets a restarted member catch up with its earlier logical clock |
+//! | [`gossip_entry`], [`signing`] | the interfaces to the gossip engine and to cryptography |
+
+pub mod clock_report;
+pub mod command_store;
+pub mod commands;
+pub mod gossip_entry;
+pub mod join_state;
+pub mod key_election;
+pub mod lifecycle;
+pub mod local;
+pub mod member_state;
+pub mod members;
+pub mod notifications;
+pub mod signing;

@@ -1,0 +1,240 @@
+//! Deduplicates alert notifications across a fleet, where every nameserver detects the same problems.
+//!
+//! For each receiver, the reachable servers take turns in name order. The first sends immediately and
+//! [publishes](log) its progress. The next one sends a few seconds later if
+//! the first has neither delivered the alert nor is still in its first attempt. An alert is therefore
+//! delivered as long as any server can reach the receiver.
+
+mod legacy;
+pub mod log;
+mod peer_deliveries;
+mod sent;
+mod takeover;
+
+use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use serde::{Deserialize, Serialize};
+
+use self::log::PeerDeliveryStatus;
+use self::peer_deliveries::PeerDeliveries;
+pub use self::peer_deliveries::PeerReports;
+use self::sent::NotificationLog;
+pub(crate) use self::takeover::TURN_INTERVAL;
+use self::takeover::TakeoverTimer;
+use crate::base::time::ClockReading;
+use crate::observability::alert::incident_keys::{IncidentKeys, OpenIncidents};
+use crate::observability::alert::notification::{AlertEvent, Notification};
+
+/// The name of each notifier, with the revision of its queue.
+pub type QueueRevisions = Vec<(Arc<str>, u64)>;
+/// Undelivered notifications by notifier name, without empty queues.
+pub type QueuedNotifications = BTreeMap<Arc<str>, Vec<Arc<Notification>>>;
+
+/// The queues of this server's notifiers. A notifier delivers in order to one receiver, or to one recipient
+/// of an email receiver.
+pub trait NotifierQueues {
+    /// Queues `notification` for every notifier that subscribes to it, except one whose failure it reports.
+    fn broadcast(&self, notification: Arc<Notification>);
+
+    /// Returns the names of the notifiers that subscribe to `notification`.
+    fn subscribed_notifiers(&self, notification: &Notification) -> Vec<Arc<str>>;
+
+    /// Does nothing if the notifier no longer exists.
+    fn send_to_notifier(&self, name: &str, notification: Arc<Notification>);
+
+    /// Does nothing if the notification has been delivered.
+    fn cancel_pending(&self, name: &str, notification: &Arc<Notification>);
+
+    /// Returns the notifiers that are making their first attempt at a notification, as opposed to a retry.
+    fn running_first_attempts(&self) -> Vec<Arc<str>>;
+
+    /// Read this before the queues, because deliveries continue in the meantime.
+    fn queue_revisions(&self) -> QueueRevisions;
+
+    /// Returns the contents of the queues.
+    fn undelivered(&self) -> QueuedNotifications;
+}
+
+/// What the caller of [`AlertDeduplicator::dispatch`] must do.
+#[derive(Debug, Default)]
+pub struct DispatchActions {
+    /// Gossip keys and values to publish immediately.
+    pub gossip: BTreeMap<String, String>,
+    /// The summaries of the notifications that a peer has already delivered, for the log.
+    pub skipped: Vec<String>,
+}
+
+/// A notification that was waiting for this server's turn, as stored in the state file.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct DeferredNotification {
+    notification: Arc<Notification>,
+    notifiers: Vec<Arc<str>>,
+}
+
+/// Ensures that each fleet-wide notification is sent by only one nameserver.
+pub struct AlertDeduplicator {
+    pending: Vec<PendingNotification>,
+    sent: NotificationLog,
+    peers: PeerDeliveries,
+    incidents: IncidentKeys,
+    takeover: TakeoverTimer,
+}
+
+/// A notification that is waiting for this server's turn.
+struct PendingNotification {
+    /// `None` until the notification has been compared with the peers' reports.
+    send_at: Option<Instant>,
+    notification: Arc<Notification>,
+    alerts: Vec<u64>,
+    /// The receivers that no peer has notified yet.
+    deliveries: Vec<PendingDelivery>,
+}
+
+/// The delivery of a waiting notification through one notifier.
+struct PendingDelivery {
+    name: Arc<str>,
+    id: u32,
+    /// What the peers last reported about this delivery.
+    status: PeerDeliveryStatus,
+    /// When a peer was last seen attempting the delivery.
+    attempt_seen: Option<Instant>,
+}
+
+impl PendingNotification {
+    fn new(DeferredNotification { notification, notifiers }: DeferredNotification) -> PendingNotification {
+        let delivery = |name: Arc<str>| PendingDelivery {
+            id: log::notifier_id(&name),
+            name,
+            status: PeerDeliveryStatus::Unsent,
+            attempt_seen: None,
+        };
+        let alerts = log::listed_alert_ids(&notification);
+        let deliveries = notifiers.into_iter().map(delivery).collect();
+        PendingNotification { send_at: None, notification, alerts, deliveries }
+    }
+
+    fn update_statuses(&mut self, peers: &PeerDeliveries) {
+        let status = peers.status_lookup(&self.notification, &self.alerts);
+        for delivery in &mut self.deliveries {
+            delivery.status = status(&delivery.name, delivery.id);
+        }
+    }
+}
+
+impl AlertDeduplicator {
+    /// Continues with what the previous run saved.
+    pub fn new(
+        incidents: Arc<OpenIncidents>,
+        deferred: Vec<DeferredNotification>,
+        time: ClockReading,
+    ) -> AlertDeduplicator {
+        AlertDeduplicator {
+            pending: deferred.into_iter().map(PendingNotification::new).collect(),
+            sent: NotificationLog::new(time.unix_ms()),
+            peers: PeerDeliveries::default(),
+            incidents: IncidentKeys::from_stored(incidents),
+            takeover: TakeoverTimer::default(),
+        }
+    }
+
+    /// Returns the open incidents, to be persisted so that the next run can resolve them.
+    pub fn incidents(&self) -> Arc<OpenIncidents> {
+        self.incidents.to_stored()
+    }
+
+    /// Returns the notifications that wait for this server's turn. They must be persisted, because the alert
+    /// manager does not produce them again.
+    pub fn deferred(&self) -> Vec<DeferredNotification> {
+        let to_stored = |pending: &PendingNotification| DeferredNotification {
+            notification: Arc::clone(&pending.notification),
+            notifiers: pending.deliveries.iter().map(|delivery| Arc::clone(&delivery.name)).collect(),
+        };
+        self.pending.iter().map(to_stored).collect()
+    }
+
+    /// Takes the notifications in `due`, and queues those that no peer has handled by this server's turn.
+    /// `reports` is `None` outside a fleet, where it is always this server's turn.
+    pub fn dispatch(
+        &mut self,
+        due: Vec<Notification>,
+        reports: Option<PeerReports>,
+        queues: &dyn NotifierQueues,
+        now: Instant,
+    ) -> DispatchActions {
+        let (mut actions, mut resolved) = (DispatchActions::default(), HashSet::new());
+        for notification in due.into_iter().map(Arc::new) {
+            let is_fleet_incident = reports.is_some() && !notification.kind.is_server_local()
+                || self.incidents.has_group(&notification);
+            if !is_fleet_incident {
+                queues.broadcast(notification);
+                continue;
+            }
+            let notifiers = queues.subscribed_notifiers(&notification);
+            self.incidents.discard_unsubscribed(&notification, &notifiers);
+            let pending = PendingNotification::new(DeferredNotification { notification, notifiers });
+            if pending.notification.event == AlertEvent::Resolved {
+                resolved.extend(&pending.alerts);
+            }
+            self.pending.push(pending);
+        }
+        self.sent.mark_resolved(&resolved);
+        let reports = reports.unwrap_or_default();
+        let (turn_delay, has_legacy_peer) = (reports.turn_delay, reports.has_legacy_peer);
+        let is_idle = self.pending.is_empty() && !self.sent.has_in_flight();
+        let have_reports_changed = !is_idle && self.peers.refresh(reports);
+        if have_reports_changed {
+            // Cancel deliveries to receivers that a peer reached while this server could not.
+            self.sent.cancel_duplicates(&self.peers, &mut self.incidents, queues);
+        }
+        for mut pending in std::mem::take(&mut self.pending) {
+            if have_reports_changed || pending.send_at.is_none() {
+                pending.update_statuses(&self.peers);
+            }
+            if self.process_pending(&mut pending, queues, turn_delay, now) {
+                actions.skipped.push(pending.notification.summary.clone());
+            }
+            if !pending.deliveries.is_empty() {
+                self.pending.push(pending);
+            }
+        }
+        actions.gossip = self.sent.take_gossip_updates(queues, has_legacy_peer, now);
+        actions
+    }
+
+    /// Queues `pending` for the notifiers that no peer is handling, once this server's turn has come, and
+    /// removes the deliveries that need nothing more. Returns whether a peer has made one of them.
+    fn process_pending(
+        &mut self,
+        pending: &mut PendingNotification,
+        queues: &dyn NotifierQueues,
+        turn_delay: Duration,
+        now: Instant,
+    ) -> bool {
+        let PendingNotification { send_at, notification, alerts, deliveries } = pending;
+        let send_at = *send_at.get_or_insert(now + turn_delay);
+        let (mut due, mut is_delivered) = (BTreeMap::<Arc<str>, Vec<(Arc<str>, u32)>>::new(), false);
+        deliveries.retain_mut(|PendingDelivery { name, id, status, attempt_seen }| {
+            if let PeerDeliveryStatus::Delivered(incident) = status
+                && self.incidents.accept_peer_delivery(name, notification, incident)
+            {
+                is_delivered = true;
+                return false;
+            }
+            if self.takeover.should_wait(status, *id, attempt_seen, turn_delay, now) || send_at > now {
+                return true;
+            }
+            let incident = self.incidents.record_own_delivery(name, notification);
+            due.entry(incident).or_default().push((Arc::clone(name), *id));
+            false
+        });
+        for (incident, to) in due {
+            let notification =
+                Arc::new(Notification { incident: Some(incident), ..(**notification).clone() });
+            to.iter().for_each(|(name, _)| queues.send_to_notifier(name, Arc::clone(&notification)));
+            self.sent.record_sent(notification, alerts, to, now);
+        }
+        is_delivered
+    }
+}

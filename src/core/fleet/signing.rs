@@ -1,0 +1,66 @@
+//! How members sign and verify what they exchange. `io/fleet/credentials` implements this with X.509
+//! certificates and ECDSA.
+
+use std::sync::Arc;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use serde::{Deserialize, Serialize};
+
+/// Signs with one member's private key.
+pub trait MemberSigner {
+    /// Returns the member's name.
+    fn name(&self) -> &Arc<str>;
+
+    /// Returns an empty signature, which peers reject, if signing fails.
+    fn sign(&self, text: &str) -> Base64Bytes;
+}
+
+/// A member's own certificate, and the fleet CA with which it verifies those of its peers.
+pub trait MemberVerifier {
+    /// Returns this member's name.
+    fn name(&self) -> &Arc<str>;
+
+    /// Returns this member's certificate.
+    fn certificate(&self) -> &Base64Bytes;
+
+    /// Returns `None` if `certificate` is from another CA, has expired, or belongs to a removed member.
+    fn current_owner(&self, certificate: &Base64Bytes) -> Option<Arc<str>>;
+
+    /// Like [`MemberVerifier::current_owner`], but accepts expired certificates and removed members, whose
+    /// commands stay in effect.
+    fn original_owner(&self, certificate: &Base64Bytes) -> Option<Arc<str>>;
+
+    /// Does not verify `certificate` itself.
+    fn is_valid_signature(&self, certificate: &Base64Bytes, text: &str, signature: &Base64Bytes) -> bool;
+}
+
+/// Bytes that are serialized as a base64 string.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Base64Bytes(pub Vec<u8>);
+
+impl Base64Bytes {
+    /// Encodes the bytes as standard base64.
+    pub fn to_base64(&self) -> String {
+        STANDARD.encode(&self.0)
+    }
+
+    /// Decodes standard base64, the inverse of [`Base64Bytes::to_base64`]. Returns `None` if `text` is
+    /// invalid.
+    pub fn from_base64(text: &str) -> Option<Base64Bytes> {
+        STANDARD.decode(text).ok().map(Base64Bytes)
+    }
+}
+
+impl Serialize for Base64Bytes {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(&self.to_base64())
+    }
+}
+
+impl<'de> Deserialize<'de> for Base64Bytes {
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Base64Bytes, D::Error> {
+        let text = String::deserialize(deserializer)?;
+        STANDARD.decode(text).map(Base64Bytes).map_err(serde::de::Error::custom)
+    }
+}
