@@ -88,6 +88,6 @@
 //! - Responses never contain a third party's addresses: a service that may use a CDN is a CNAME for every
 //!   client and record type.
 //!
-//! `docs/concepts.md` defines the terms that operators use, such as service, policy, cluster and fleet.
+//! `docs/overview.md` defines the terms that operators use, such as service, policy, cluster and fleet.
 
 pub mod cli;

@@ -1,4 +1,4 @@
-//! Produces the simulated figures in docs/performance.md: failure detection time and false positive rate of
+//! Produces the simulated figures in benches/README.md: failure detection time and false positive rate of
 //! health checks.
 //!
 //! Run `cargo bench --bench probe_simulation`. With `-- years 10`, it only simulates ten years of

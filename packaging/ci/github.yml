@@ -1,5 +1,5 @@
 # Validates each pull request and posts its routing impact as a comment.
-# Copy this file to .github/workflows/steerdns.yml. See docs/testing.md in the steerdns repository.
+# Copy this file to .github/workflows/steerdns.yml. See packaging/ci/README.md in the steerdns repository.
 name: steerdns
 
 # Do not use `pull_request_target`: it would expose a token with write access to a job that reads untrusted files.

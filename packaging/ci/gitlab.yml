@@ -1,5 +1,5 @@
 # Validates each merge request and posts its routing impact as a comment.
-# Copy this file to .gitlab-ci.yml. See docs/testing.md in the steerdns repository.
+# Copy this file to .gitlab-ci.yml. See packaging/ci/README.md in the steerdns repository.
 .steerdns:
   image: registry.example.com/steerdns:ci           # your image, built with `--target ci`
   interruptible: true                               # an older pipeline must not overwrite the comment from a newer one

@@ -1,4 +1,4 @@
-// Failover for live streams in hls.js, dash.js, Shaka Player and video.js. Part of steerdns (MIT OR Apache-2.0); see docs/https.md.
+// Failover for live streams in hls.js, dash.js, Shaka Player and video.js. Part of steerdns (MIT OR Apache-2.0); see docs/streaming.md.
 //
 // Load this file with a <script> tag or import it. Call the function for your player before you set its source:
 //

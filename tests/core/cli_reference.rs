@@ -12,12 +12,24 @@ This page is generated from the program's help. Add `--help` to a command to pri
 
 - Commands that read the configuration or contact the running server accept `--config FILE`. The default is
   `./steerdns.toml`, or `/etc/steerdns/steerdns.toml` if that file does not exist.
+- Commands that make a change accept `--user USER` (or `--who`) and `--reason REASON` (or `--why`), which are recorded
+  in the audit log. The default user is the logged-in user.
 - The environment variable `STEERDNS_FORMAT` (`text` or `json`) sets the default of `--format`.
 - The exit status is 0 for success, 1 for failure and 2 for a usage error, unless a command states otherwise.
 ";
 
 /// Options that nearly every command has. The introduction describes them.
 const COMMON_OPTIONS: [&str; 2] = ["config", "help"];
+
+/// The table rows of options that many commands share. A command's section only names these options.
+const SHARED_ROWS: [(&str, &str); 3] = [
+    (
+        "`--user`",
+        "| `--who`, `--user USER` | User to record in the audit log [default: the logged-in user] |",
+    ),
+    ("`--reason`", "| `--why`, `--reason REASON` | Reason to record in the audit log |"),
+    ("`--format json`", "| `--format FORMAT` | Output format (`text`, `json`) [default: `text`] |"),
+];
 
 /// Returns the names of an argument as its help shows them, such as `` `--why`, `--reason REASON` ``.
 fn format_names(arg: &Arg) -> String {
@@ -63,8 +75,13 @@ fn write_section(page: &mut String, tables: &mut Vec<(String, String)>, command:
     let is_listed =
         |arg: &&Arg| !arg.is_hide_set() && !COMMON_OPTIONS.contains(&arg.get_long().unwrap_or(""));
     let arguments = command.get_arguments().filter(is_listed);
-    let rows: String =
-        arguments.map(|arg| format!("| {} | {} |\n", format_names(arg), format_description(arg))).collect();
+    let (mut rows, mut shared) = (String::new(), Vec::new());
+    for row in arguments.map(|arg| format!("| {} | {} |", format_names(arg), format_description(arg))) {
+        match SHARED_ROWS.iter().find(|(_, shared_row)| *shared_row == row) {
+            Some((name, _)) => shared.push(*name),
+            None => rows += &format!("{row}\n"),
+        }
+    }
     match tables.iter().find(|(known, _)| *known == rows) {
         _ if rows.is_empty() => {}
         Some((_, first)) if rows.lines().count() > 2 => {
@@ -75,6 +92,9 @@ fn write_section(page: &mut String, tables: &mut Vec<(String, String)>, command:
             *page += &format!("\n| Argument | Description |\n| --- | --- |\n{rows}");
             tables.push((rows, name.to_owned()));
         }
+    }
+    if !shared.is_empty() {
+        *page += &format!("\nCommon options: {}.\n", shared.join(", "));
     }
     if let Some(epilogue) = command.get_after_long_help().or(command.get_after_help()) {
         *page += &format!("\n```text\n{}\n```\n", epilogue.to_string().trim_end());

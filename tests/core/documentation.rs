@@ -4,6 +4,7 @@
 use crate::short_ttl::{FLEET, init_files};
 use crate::support::generated_page::assert_page_is_current;
 use crate::support::report_missing;
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -117,9 +118,13 @@ fn read_pages() -> Vec<(String, String)> {
     names.into_iter().map(|name| (name.clone(), read_repo_file(&format!("docs/{name}")))).collect()
 }
 
-/// Returns the path and text of every page and README.
+/// Returns the path and text of every page and README, and of the changelog.
 fn read_pages_and_readmes() -> Vec<(String, String)> {
-    let readmes = ["README.md", "README.zh-CN.md"].map(|name| (format!("../{name}"), read_repo_file(name)));
+    let packaged = ["anycast", "ci", "drill", "kubernetes", "player", "reference"];
+    let packaged = packaged.map(|directory| format!("packaging/{directory}/README.md"));
+    let others = ["README.md", "README.zh-CN.md", "CHANGELOG.md", "benches/README.md"].map(String::from);
+    let readmes =
+        packaged.into_iter().chain(others).map(|name| (format!("../{name}"), read_repo_file(&name)));
     read_pages().into_iter().chain(readmes).collect()
 }
 
@@ -439,19 +444,46 @@ fn summary_lists_every_page_once() {
 
 #[test]
 fn every_alert_has_a_runbook_section() {
-    let items = ["- **Meaning:** ", "- **Diagnosis:** ", "- **Action:** ", "- **Resolution:** "];
+    let items = ["- **Meaning:** ", "- **Diagnosis:** ", "- **Action:** "];
     assert_alerts_documented("docs/runbook.md", "Severity: ", items);
 }
 
 #[test]
+fn both_runbooks_describe_the_resolution_of_the_same_alerts() {
+    let alerts_with = |path: &str, item: &str| -> Vec<String> {
+        let runbook = read_repo_file(path);
+        let sections = runbook.split("\n### ").filter(|section| section.contains(item));
+        sections.map(|section| section.lines().next().unwrap().to_owned()).collect()
+    };
+    let english = alerts_with("docs/runbook.md", "- **Resolution:** ");
+    assert!(!english.is_empty());
+    assert_eq!(english, alerts_with("docs/zh/runbook.md", "- **恢复**"));
+}
+
+#[test]
+fn alerts_that_should_page_are_the_critical_ones() {
+    let critical = AlertKind::ALL.into_iter().filter(|kind| kind.severity().name() == "critical");
+    let critical: BTreeSet<&str> = critical.map(|kind| kind.name()).collect();
+    for (path, heading) in [
+        ("docs/monitoring.md", "# Alerts that should page\n"),
+        ("docs/zh/alerts.md", "# 需要呼叫值班人员的告警\n"),
+    ] {
+        let page = read_repo_file(path);
+        let section = page.split_once(heading).unwrap().1.split("\n#").next().unwrap();
+        let rows = section.lines().filter(|line| line.starts_with("| ["));
+        assert_eq!(rows.flat_map(code_spans).collect::<BTreeSet<_>>(), critical, "{path}");
+    }
+}
+
+#[test]
 fn every_alert_has_a_chinese_runbook_section() {
-    let items = ["- **含义**", "- **排查**", "- **处理**", "- **恢复**"];
+    let items = ["- **含义**", "- **排查**", "- **处理**"];
     assert_alerts_documented("docs/zh/runbook.md", "级别：", items);
 }
 
 /// Asserts that the runbook at `path` has one section for each alert, which starts with `severity_prefix` and
 /// the alert's severity, and has each of `items`. Notifications link to these sections.
-fn assert_alerts_documented(path: &str, severity_prefix: &str, items: [&str; 4]) {
+fn assert_alerts_documented(path: &str, severity_prefix: &str, items: [&str; 3]) {
     let runbook = read_repo_file(path);
     for kind in AlertKind::ALL {
         let name = kind.name();

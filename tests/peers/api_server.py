@@ -1,4 +1,4 @@
-"""Runs the Kubernetes commands in docs/install.md against a real API server on loopback: `api_server.py DIRECTORY`.
+"""Runs the documented Kubernetes commands against a real API server on loopback: `api_server.py DIRECTORY`.
 
 DIRECTORY contains etcd, kube-apiserver, kube-controller-manager and kubectl. The nodes have no kubelet, so the controllers
 create pods and Pod Security admits them, but no container runs.
@@ -101,7 +101,8 @@ def check_fleet(commands: str) -> None:
 
 def main() -> None:
     section = (REPO_ROOT / "docs/install.md").read_text().split("\n## Kubernetes\n")[1].split("\n## ")[0]
-    fleet_commands, load_balancer_commands, host_commands = re.findall(r"```sh\n(.*?)```", section, re.DOTALL)
+    readme = (REPO_ROOT / "packaging/kubernetes/README.md").read_text()
+    fleet_commands, load_balancer_commands, host_commands = re.findall(r"```sh\n(.*?)```", section + readme, re.DOTALL)
     check_fleet(fleet_commands)
     for commands, nodes in [(host_commands, NODES[:2]), (load_balancer_commands, NODES)]:
         with contextlib.ExitStack() as stack:

@@ -1,5 +1,5 @@
 //! Tests the workflows in packaging/ci: the Git hosts' schemas and linters accept them, and their jobs behave
-//! as docs/testing.md describes.
+//! as packaging/ci/README.md describes.
 
 use std::fs;
 use std::process::Command;

@@ -1,4 +1,4 @@
-//! Tests the encrypted listeners with third-party clients: curl and kdig (the sessions in docs/https.md),
+//! Tests the encrypted listeners with third-party clients: curl and kdig (the sessions in the manual),
 //! unbound, dnsperf, dig, and two players in a browser.
 #![cfg(unix)]
 
@@ -15,7 +15,12 @@ use crate::support::programs::{ChildProcess, are_installed, find_node_module};
 use crate::support::report_missing;
 use crate::support::server_process::{ServerProcess, wait_until};
 
-const HTTPS_DOC: &str = include_str!("../../docs/https.md");
+/// The pages that show the HTTPS endpoints, encrypted DNS and reverse proxies.
+const MANUAL_PAGES: &str = concat!(
+    include_str!("../../docs/streaming.md"),
+    include_str!("../../docs/security.md"),
+    include_str!("../../docs/fleet.md"),
+);
 const NGINX: &str = "/usr/sbin/nginx";
 const CHROMIUM: &str = "/usr/bin/chromium";
 const CLUSTERS: &str = "[check.edge]\nkind = \"tcp\"\nport = 80\n\
@@ -26,7 +31,7 @@ const SERVICES: &str = "expose = { names = \"clusters\", check = \"edge\" }\n\
                         [service.play]\nclusters = [\"sin\", \"fra\"]\ncheck = \"edge\"\nttl = \"20s\"\n\
                         [service.ingest]\nclusters = [\"sin\", \"fra\"]\ncheck = \"edge\"\nttl = \"20s\"\n";
 
-/// Starts a server with the setup that docs/https.md assumes, and also returns its encrypted listener
+/// Starts a server with the setup that the manual assumes, and also returns its encrypted listener
 /// addresses.
 fn start_server() -> (ServerFixture, ServerProcess, EncryptedClient) {
     let fixture = ServerFixture::new();
@@ -54,10 +59,10 @@ fn run_shell(programs: &[&str], line: &str) -> Option<Output> {
     Some(output)
 }
 
-/// Returns the code blocks in docs/https.md that are tagged with `language`.
+/// Returns the code blocks in [`MANUAL_PAGES`] that are tagged with `language`.
 fn doc_code_blocks(language: &str) -> impl Iterator<Item = &'static str> {
     let fence = format!("\n```{language}\n");
-    let after: Vec<&str> = HTTPS_DOC.split(&*fence).skip(1).collect();
+    let after: Vec<&str> = MANUAL_PAGES.split(&*fence).skip(1).collect();
     after.into_iter().map(|rest| rest.split("\n```").next().unwrap())
 }
 
@@ -122,7 +127,7 @@ fn unbound_queries_over_tls_and_dig_over_https() {
     }
 }
 
-/// Uses the nginx configuration from docs/https.md, on a free port and without TLS.
+/// Uses the nginx configuration from docs/fleet.md, on a free port and without TLS.
 #[test]
 fn nginx_forwards_the_client_address() {
     if !are_installed(&[NGINX]) {

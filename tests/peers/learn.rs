@@ -1,4 +1,4 @@
-//! Tests the snippets in docs/latency-and-load.md with real programs: `steerdns learn` reads the logs of nginx and
+//! Tests the snippets in docs/geoip.md with real programs: `steerdns learn` reads the logs of nginx and
 //! HAProxy, and a browser runs the player snippet.
 
 use std::ffi::OsStr;
@@ -30,9 +30,9 @@ fn start_and_wait(
     process
 }
 
-/// Returns the line of docs/latency-and-load.md that starts with `prefix`.
+/// Returns the line of docs/geoip.md that starts with `prefix`.
 fn documented_line(prefix: &str) -> &'static str {
-    include_str!("../../docs/latency-and-load.md").lines().find(|line| line.starts_with(prefix)).unwrap()
+    include_str!("../../docs/geoip.md").lines().find(|line| line.starts_with(prefix)).unwrap()
 }
 
 /// Waits until rtt.log has `lines` lines, and asserts that `learn` parses an address, a cluster and a time

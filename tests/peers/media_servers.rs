@@ -54,12 +54,13 @@ async fn start_hls_nginx() -> Option<((ChildProcess, TempDir), SocketAddr, Socke
     Some(((nginx, dir), rtmp, http))
 }
 
-/// The example in docs/https.md: the address comes from HTTPDNS, and the server still receives the host name.
+/// The example in docs/streaming.md: the address comes from HTTPDNS, and the server still receives the
+/// host name.
 #[tokio::test]
 async fn encoder_publishes_to_an_address_from_httpdns() {
     let Some((_nginx, rtmp, http)) = start_hls_nginx().await else { return };
     let example =
-        include_str!("../../docs/https.md").lines().find(|line| line.starts_with("ffmpeg ")).unwrap();
+        include_str!("../../docs/streaming.md").lines().find(|line| line.starts_with("ffmpeg -")).unwrap();
     let (_, tail) = example.split_once(" -f flv ").unwrap();
     let tail = tail.replace("192.0.2.11", &rtmp.to_string()).replace('"', "");
     assert!(tail.starts_with("-rtmp_tcurl rtmp://ingest.live.example.com/"), "{tail}");

@@ -65,7 +65,8 @@ fn kustomize_renders_valid_manifests_for_each_variant() {
     }
     let directory = tempfile::tempdir().unwrap();
     let variants = ["load-balancer", "host-network", "fleet"];
-    assert_eq!(fs::read_dir(format!("{PACKAGING}/kubernetes")).unwrap().count(), variants.len());
+    let entries = fs::read_dir(format!("{PACKAGING}/kubernetes")).unwrap();
+    assert_eq!(entries.filter(|entry| entry.as_ref().unwrap().path().is_dir()).count(), variants.len());
     let paths = variants.map(|variant| directory.path().join(format!("{variant}.yaml")));
     let [balanced, on_hosts, fleet] = variants.map(|variant| {
         assert_succeeds(
@@ -101,7 +102,8 @@ fn kustomize_renders_valid_manifests_for_each_variant() {
     {
         assert!(on_hosts.contains(only_on_hosts) && !balanced.contains(only_on_hosts), "{only_on_hosts}");
     }
-    assert!(include_str!("../../docs/install.md").contains("```sh\nkubectl label node ns1 ns2 steerdns=\n"));
+    let readme = include_str!("../../packaging/kubernetes/README.md");
+    assert!(readme.contains("```sh\nkubectl label node ns1 ns2 steerdns=\n"));
 }
 
 /// `./check peers --install` omits this test's programs, since they take 700 MB. To install them, run

@@ -90,12 +90,12 @@ fn mediamtx_relay_carries_a_stream_across_an_ingest_failover() {
 
 #[test]
 fn manual_shows_the_ffmpeg_loops_that_the_benchmark_measures() {
-    let manual = include_str!("../../docs/media-servers.md");
+    let manual = include_str!("../../docs/streaming.md");
     for script in [
         include_str!("../../packaging/reference/clients/publish.sh"),
         include_str!("../../packaging/reference/clients/play.sh"),
     ] {
         let (_header, ffmpeg_loop) = script.split_once("\n\n").unwrap();
-        assert!(manual.contains(ffmpeg_loop), "docs/media-servers.md lacks this loop:\n{ffmpeg_loop}");
+        assert!(manual.contains(ffmpeg_loop), "docs/streaming.md lacks this loop:\n{ffmpeg_loop}");
     }
 }

@@ -1,5 +1,5 @@
 //! Tests expectations with `steerdns check`, run manually and from a Git hook, as described in
-//! docs/testing.md.
+//! docs/reloads.md.
 #![cfg(unix)]
 
 use std::fs;
@@ -46,13 +46,6 @@ fn check_expectations(expectations: &str) -> (bool, Vec<String>) {
         output.status.success(),
         without_age_note(&combined_output(&output)).map(|line| line.replace(&path_prefix, "")).collect(),
     )
-}
-
-/// Returns the text of docs/testing.md between `marker` and the next code fence.
-fn doc_snippet_after(marker: &str) -> String {
-    let page = fs::read_to_string(repo_path("docs/testing.md")).unwrap();
-    let (_, rest) = page.split_once(marker).unwrap_or_else(|| panic!("`{marker}` is not in the page"));
-    rest.split("```").next().unwrap().to_owned()
 }
 
 #[test]
@@ -152,7 +145,7 @@ fn pre_commit_hook_rejects_a_commit_that_breaks_an_expectation() {
     let repository = TestRepository::new(dir.path());
     let hook = dir.path().join(".git/hooks/pre-commit");
     fs::create_dir_all(hook.parent().unwrap()).unwrap();
-    fs::write(&hook, doc_snippet_after("make it executable:\n\n```sh\n")).unwrap();
+    fs::copy(repo_path("packaging/ci/pre-commit"), &hook).unwrap();
     fs::set_permissions(&hook, fs::Permissions::from_mode(0o755)).unwrap();
     repository.run_git(&["add", "--all"]);
     let good = run_git(dir.path(), &["commit", "--message", "The example"]);

@@ -1,5 +1,5 @@
-//! Runs each quick start guide and the recipes verbatim, and compares the output of each command with the
-//! page.
+//! Runs the quick start guides, the routing guide and the production checklist verbatim, and compares the
+//! output of each command with the page.
 #![cfg(unix)]
 
 use crate::support::report_missing;
@@ -10,7 +10,10 @@ use std::path::Path;
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use crate::support::mock_webhook::MockWebhook;
+use crate::support::netns::{NetworkMode, run_checked, run_in_namespaces};
 use crate::support::ports::free_port;
+use crate::support::server_process::wait_until;
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 
@@ -18,7 +21,7 @@ use nix::unistd::Pid;
 const TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The ports used in the guide. They are replaced, because they may be in use on this machine.
-const GUIDE_PORTS: [&str; 7] = ["5300", "9353", "8099", "8011", "8012", "8021", "8022"];
+const GUIDE_PORTS: [&str; 6] = ["5300", "9353", "8011", "8012", "8021", "8022"];
 /// Matches any text within a line, or any number of lines.
 const WILDCARD: &str = "…";
 /// Echoed after each command to mark the end of its output.
@@ -65,6 +68,8 @@ fn parse_steps(guide: &str) -> Vec<GuideStep> {
             None => panic!("a block that is neither typed nor saved: {text}"),
         }
     }
+    let command_count = steps.iter().filter(|step| matches!(step, GuideStep::RunCommand(..))).count();
+    assert!(command_count > 10 && command_count == guide.matches("\n$ ").count(), "{steps:?}");
     steps
 }
 
@@ -165,20 +170,90 @@ fn chinese_quick_start_output_matches_the_guide() {
 }
 
 #[test]
-fn recipes_work_as_printed() {
-    run_guide("docs/recipes.md");
+fn routing_examples_work_as_printed() {
+    run_guide("docs/routing.md");
 }
 
-/// Runs every step of the guide at the repository path `guide`, and asserts that the output matches.
-fn run_guide(guide: &str) {
-    for program in ["dig", "git", "python3"] {
-        if Command::new(program).arg("-h").output().is_err() {
-            report_missing(program);
+/// Follows the checklist on the files of the Debian package, in a network namespace that has the page's
+/// addresses. Only the paths, the group, the zone and the receivers' hosts are replaced.
+#[test]
+fn production_checklist_leads_from_the_package_to_a_delivered_page() {
+    run_in_namespaces(|mode| {
+        if mode == NetworkMode::Loopback || !has_programs(&["dig", "python3"]) {
             return;
         }
+        for address in ["192.0.2.53", "192.0.2.11", "192.0.2.12", "203.0.113.11", "203.0.113.12"] {
+            run_checked(&["ip", "address", "add", address, "dev", "lo"]);
+        }
+        let (root, pager, chat) =
+            (tempfile::tempdir().unwrap(), MockWebhook::start(&[]), MockWebhook::start(&[]));
+        let config_dir = root.path().join("etc");
+        let relocate = |text: String| {
+            text.replace("/var/backups", root.path().to_str().unwrap())
+                .replace("/var/lib/steerdns", "/etc/steerdns/state")
+                .replace("/etc/steerdns", config_dir.to_str().unwrap())
+        };
+        let example = concat!(env!("CARGO_MANIFEST_DIR"), "/packaging/etc");
+        run_checked(&["cp", "--recursive", example, config_dir.to_str().unwrap()]);
+        fs::write(config_dir.join("steerdns.toml"), relocate(read_repo_file("packaging/etc/steerdns.toml")))
+            .unwrap();
+
+        let mut shell = BashSession::start(&config_dir);
+        let unit = relocate(read_repo_file("packaging/debian/steerdns.service"));
+        let serve = unit.lines().find_map(|line| line.strip_prefix("ExecStart=/usr/bin/")).unwrap();
+        shell.run_command(&format!("serve() {{ exec {serve}; }}\n{SYSTEM_COMMANDS}"));
+        shell.run_command("touch ../healthz; python3 -m http.server --directory .. 80 >/dev/null 2>&1 &");
+        shell.run_command("start_service");
+        wait_until("the example has been saved", || config_dir.join("state/last-good.tar").exists());
+
+        let guide = relocate(read_repo_file("docs/production.md"))
+            .replace("-g steerdns", "-g 0")
+            .replace("live.example.com", "tv.example.org")
+            .replace("https://events.pagerduty.com", &format!("http://{}", pager.address))
+            .replace("https://hooks.slack.com", &format!("http://{}", chat.address));
+        run_steps(&mut shell, &config_dir, parse_steps(&guide));
+
+        // `alert test` sent the first two requests. The server itself sent the third.
+        let page = pager.wait_for_requests(3).remove(2).body;
+        assert_eq!([&page["routing_key"], &page["event_action"]], ["ROUTING-KEY", "trigger"], "{page}");
+        assert_eq!(page["payload"]["severity"], "critical", "{page}");
+        assert!(page["dedup_key"].as_str().unwrap().contains("ClusterDown/sin"), "{page}");
+        assert!(chat.wait_for_requests(3)[2].head.starts_with("POST /services/WEBHOOK-SECRET "));
+    });
+}
+
+/// Shell functions that stand in for sudo and systemd. They run the function `serve` as the service.
+const SYSTEM_COMMANDS: &str = r#"
+sudo() { "$@"; }
+start_service() {
+    : >serve.log
+    serve >>serve.log 2>&1 &
+    service=$!
+    until grep -q 'answering on' serve.log; do kill -0 $service || return; sleep 0.1; done
+}
+systemctl() {
+    [ "$*" = "restart steerdns" ] || { echo "unexpected: systemctl $*"; return 1; }
+    kill $service
+    wait $service
+    start_service
+}"#;
+
+fn read_repo_file(path: &str) -> String {
+    fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(path)).unwrap()
+}
+
+/// Returns whether all `programs` are installed, and reports the first that is not.
+fn has_programs(programs: &[&str]) -> bool {
+    let missing = programs.iter().find(|program| Command::new(program).arg("-h").output().is_err());
+    missing.inspect(|program| report_missing(program)).is_none()
+}
+
+/// Runs the guide at the repository path `guide` in an empty directory, on free ports.
+fn run_guide(guide: &str) {
+    if !has_programs(&["dig", "git", "python3"]) {
+        return;
     }
-    let guide = Path::new(env!("CARGO_MANIFEST_DIR")).join(guide);
-    let mut guide = fs::read_to_string(guide).unwrap();
+    let mut guide = read_repo_file(guide);
     // A free port can contain one of the guide's, as 18011 does, so all of them are marked first.
     for port in GUIDE_PORTS {
         guide = guide.replace(port, &format!("\0{port}"));
@@ -188,26 +263,30 @@ fn run_guide(guide: &str) {
     }
     let home = tempfile::tempdir().unwrap();
     let mut shell = BashSession::start(home.path());
-    let steps = parse_steps(&guide);
-    assert!(steps.len() > 25, "{steps:?}");
+    run_steps(&mut shell, home.path(), parse_steps(&guide));
+}
+
+/// Runs `steps` in a shell whose working directory is `home`, and asserts that the output matches.
+fn run_steps(shell: &mut BashSession, home: &Path, steps: Vec<GuideStep>) {
     for step in steps {
         match step {
-            GuideStep::WriteFile(name, text) => fs::write(home.path().join(name), text).unwrap(),
+            GuideStep::WriteFile(name, text) => fs::write(home.join(name), text).unwrap(),
             GuideStep::AppendToFile(name, text) => {
-                let mut file = fs::File::options().append(true).open(home.path().join(name)).unwrap();
+                let mut file = fs::File::options().append(true).open(home.join(name)).unwrap();
                 file.write_all(text.as_bytes()).unwrap();
             }
             GuideStep::RunCommand(command, expected) => {
                 // Read-only commands are retried; all others run once.
-                let is_read_only =
-                    ["dig ", "cat ", "steerdns status "].iter().any(|prefix| command.starts_with(prefix));
+                let is_read_only = ["dig ", "cat ", "steerdns status ", "sudo steerdns status "]
+                    .iter()
+                    .any(|prefix| command.starts_with(prefix));
                 let deadline = Instant::now() + TIMEOUT;
                 let mut actual = shell.run_command(&command);
                 while is_read_only && !output_matches(&expected, &actual) && Instant::now() < deadline {
                     std::thread::sleep(POLL_INTERVAL);
                     actual = shell.run_command(&command);
                 }
-                let log = || fs::read_to_string(home.path().join("serve.log")).unwrap_or_default();
+                let log = || fs::read_to_string(home.join("serve.log")).unwrap_or_default();
                 let [expected_text, actual_text] = [&expected, &actual].map(|lines| lines.join("\n"));
                 assert!(
                     output_matches(&expected, &actual),

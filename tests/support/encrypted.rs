@@ -33,7 +33,7 @@ pub struct EncryptedClient {
 }
 
 /// Writes a new self-signed certificate and its key into the fixture, for `localhost` and the names in
-/// docs/https.md.
+/// the manual.
 pub fn write_certificate(fixture: &ServerFixture) {
     let names = ["localhost", "ns1.example.com", "dns.live.example.com"].map(String::from);
     let certified = rcgen::generate_simple_self_signed(names).unwrap();

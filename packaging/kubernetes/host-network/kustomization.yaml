@@ -1,5 +1,5 @@
 # Runs steerdns on the host network, without a load balancer. Each node labeled `steerdns` serves DNS on port 53 of its own addresses.
-# Pods run only on labeled nodes, so other nodes never open that port. See docs/install.md.
+# Pods run only on labeled nodes, so other nodes never open that port. See packaging/kubernetes/README.md.
 #
 # These pods share no state and lose it when they are replaced. Do not use DNSSEC or dynamic zones with them. An override applies to one
 # pod only, and a new pod serves a destructive change that the others hold back. For these features, use ../fleet.

@@ -1,4 +1,4 @@
-# Runs steerdns behind a load balancer. Deploy with `kubectl apply --kustomize packaging/kubernetes/load-balancer`. See docs/install.md.
+# Runs steerdns behind a load balancer. Deploy with `kubectl apply --kustomize packaging/kubernetes/load-balancer`. See packaging/kubernetes/README.md.
 #
 # These pods share no state and lose it when they are replaced. Do not use DNSSEC or dynamic zones with them. An override applies to one
 # pod only, and a new pod serves a destructive change that the others hold back. For these features, use ../fleet.

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Plays a stream over RTMP, and reconnects after a failure (docs/media-servers.md).
+# Plays a stream over RTMP, and reconnects after a failure (docs/streaming.md).
 # Usage: play.sh STREAM FORMAT, such as `play.sh show mpegts | ffplay -`
 STREAM=$1 FORMAT=$2
 

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Publishes a stream, and reconnects after a failure (docs/media-servers.md).
+# Publishes a stream, and reconnects after a failure (docs/streaming.md).
 # Usage: publish.sh INPUT KEY
 INPUT=$1 KEY=$2
 

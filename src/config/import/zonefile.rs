@@ -197,7 +197,7 @@ pub(super) fn remove_signing_records(zone: &mut ImportedZone, diagnostics: &mut 
             }
             _ => {
                 "steerdns generates its own DNSSEC records; before you change the delegation, see \
-                 docs/dnssec.md for how to migrate a signed zone"
+                 docs/zones.md for how to migrate a signed zone"
             }
         };
         let message = format!("the {type_name} record for `{}` is not imported", zone.origin);

@@ -110,7 +110,7 @@ pub(super) static HOOK: TableSchema = TableSchema::new(&[
         Secret("JSON with placeholders", "{\"node\": \"{{node}}\"}"),
         "",
         "Template for the request body or the program's standard input. Defaults to a JSON object that \
-         describes the node. See [Maintenance](maintenance.md).",
+         describes the node. See [Eviction requests](formats.md#eviction-requests).",
     ),
     optional_key(
         "expect",

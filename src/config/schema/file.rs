@@ -35,7 +35,7 @@ pub(crate) const ZONE: FileSchema = FileSchema {
 /// The schema of a zone's expectations file.
 pub(crate) const EXPECTATIONS: FileSchema = FileSchema {
     name: "zones/<origin>.expect.toml",
-    description: "Routing tests that run whenever the configuration is loaded. See [Expectations](testing.md).",
+    description: "Routing tests that run whenever the configuration is loaded. See [Expectations](reloads.md#expectations).",
     root: &expect::ROOT,
 };
 

@@ -60,7 +60,7 @@ pub(crate) static POLICY: TableSchema = TableSchema::new(&[
         Text("path", "../geoip/rtt.csv"),
         "",
         "Path to a CSV file of measured round-trip times (RTTs). Use this for networks where \
-         distance is a poor predictor of latency. See [Latency and load routing](latency-and-load.md).",
+         distance is a poor predictor of latency. See [Measured latency](geoip.md#measured-latency).",
     ),
     optional_key(
         "rtt_margin",

@@ -1,5 +1,5 @@
 //! Tests that a failover does not overload the clusters that survive. `-- --nocapture` prints the figures in
-//! docs/performance.md, and `STEERDNS_LONG=1` runs ten times as many seeds.
+//! benches/README.md, and `STEERDNS_LONG=1` runs ten times as many seeds.
 
 mod limits;
 mod simulation;

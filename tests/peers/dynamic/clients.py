@@ -153,9 +153,8 @@ def terraform(prefix: str) -> None:
 
 
 def terraform_example(prefix: str) -> None:
-    """Runs the example in docs/dynamic.md, with only the server's address and the key's name replaced."""
-    manual = (Path(__file__).parents[3] / "docs/dynamic.md").read_text()
-    example = manual.split("```hcl\n")[1].split("```")[0]
+    """Runs the example in packaging/terraform, with only the server's address and the key's name replaced."""
+    example = (Path(__file__).parents[3] / "packaging/terraform/main.tf").read_text()
     with temp_dir() as directory:
         server = Steerdns(directory / "steerdns")
         for documented, actual in ('"192.0.2.53"', f'"{server.address}"'), ("= 53\n", f"= {server.port}\n"), ('"ci.example.com."', '"ci."'):

@@ -389,7 +389,7 @@ fn knot_access_list_hint_covers_updates() {
     let config = "zone:\n  - domain: example.com\n    storage: .\n    acl: ddns\n";
     let files = [("knot.conf", config), ("example.com.zone", ZONE_HEADER)];
     let (_, diagnostics) = serve_imported(import_in_memory(ImportFormat::Knot, &files));
-    assert_contains_all(&diagnostics, &["`acl` is not imported", "docs/dynamic.md"]);
+    assert_contains_all(&diagnostics, &["`acl` is not imported", "docs/zones.md"]);
 }
 
 #[test]

@@ -215,13 +215,13 @@ fn the_documented_timer_drill_writes_a_report_and_fails_on_a_broken_receiver() {
         (ServerFixture::new(), MockWebhook::start(&[]), MockWebhook::start(&[MockReply::Status(404); 4]));
     configure_receivers(&fixture, &[("chat", "webhook", &chat), ("phone", "webhook", &phone)]);
     let server = fixture.start_warm_server();
-    let manual_page = include_str!("../../../docs/testing.md").replace("\\\n", "");
-    let command =
-        manual_page.lines().find_map(|line| line.strip_prefix("ExecStart=/usr/bin/steerdns ")).unwrap();
+    let unit = include_str!("../../../packaging/drill/steerdns-drill.service").replace("\\\n", "");
+    let command = unit.lines().find_map(|line| line.strip_prefix("ExecStart=/usr/bin/steerdns ")).unwrap();
     let reports = fixture.path("reports");
     fs::create_dir(&reports).unwrap();
-    let command =
-        command.replace("/var/log/steerdns", reports.to_str().unwrap()).replace("--for 60s", "--for 3s");
+    let command = command
+        .replace("/var/log/steerdns", reports.to_str().unwrap())
+        .replace("--duration 60s", "--duration 3s");
     let args: Vec<&str> = command.split_whitespace().filter(|arg| !arg.starts_with("--config=")).collect();
     let output = server.run_cli(&args);
     assert!(
