@@ -11,7 +11,9 @@ use steerdns_config::diagnostic::Severity;
 use steerdns_core::authority::publisher::PublisherEvent;
 use steerdns_core::health::probe_details::ProbeDetail;
 use steerdns_core::health::quorum::Quorum;
+use steerdns_core::health::target::ProbeTarget;
 use steerdns_core::health::verdict::{DRILL_LAYER, FailureCause, ProbeResult, Verdict};
+use steerdns_core::observability::alert::condition::AlertKind;
 use steerdns_core::observability::eviction::claim::{EvictionClaims, FleetEvictions, PeerEvictions};
 use steerdns_core::observability::eviction::hook::{EvictionCause, EvictionHook};
 use steerdns_core::observability::eviction::manager::{
@@ -132,6 +134,7 @@ impl EvictionSim {
             server: format!("ns{}", other + 1).into(),
             is_reachable: !server.is_stopped,
             claims: Arc::new(server.manager.claims()),
+            rotation: None,
         });
         let turn = self.servers[..index].iter().filter(|server| !server.is_stopped).count();
         FleetEvictions {
@@ -200,7 +203,11 @@ fn drained_node_is_evicted_once_per_episode_after_its_longest_ttl() {
 
 /// Starts a nameserver that also has the cluster `hkg`, whose inventory has listed nothing yet.
 fn start_with_inventory() -> EvictionSim {
-    let mut files = config_files(HOOK, PLAY);
+    start_with_inventory_and_hook(HOOK)
+}
+
+fn start_with_inventory_and_hook(hook: &str) -> EvictionSim {
+    let mut files = config_files(hook, PLAY);
     files.append(
         "zones/clusters.toml",
         "[cluster.hkg]\nplace = [22.3, 114.2]\ncheck = \"edge\"\n\
@@ -213,7 +220,11 @@ fn start_with_inventory() -> EvictionSim {
 fn list_hosts(fleet: &mut EvictionSim, hosts: &[u8]) {
     let entries: Vec<_> =
         hosts.iter().map(|host| InventoryEntry::new([198, 51, 100, *host].into(), None)).collect();
-    let list = NodeList::from_entries(&fleet.sim.snapshot.plan.inventory.clusters[2], &entries).unwrap();
+    list_entries(fleet, &entries);
+}
+
+fn list_entries(fleet: &mut EvictionSim, entries: &[InventoryEntry]) {
+    let list = NodeList::from_entries(&fleet.sim.snapshot.plan.inventory.clusters[2], entries).unwrap();
     fleet.sim.handle_event(PublisherEvent::NodesListed("hkg".into(), list));
 }
 
@@ -231,6 +242,105 @@ fn frozen_node_is_evicted_although_its_inventory_removes_it() {
     assert_eq!(fleet.sim.snapshot.plan.inventory.clusters[2].nodes.len(), 1);
     assert_eq!(fleet.run_for(70), ["4s ns1 198-51-100-1"]);
     assert!(fleet.servers[0].manager.claims().is_empty());
+}
+
+/// Returns the probe targets of `hkg` after bringing them up.
+fn bring_up_listed(fleet: &mut EvictionSim) -> Vec<ProbeTarget> {
+    let targets: Vec<_> =
+        fleet.sim.snapshot.pools[2].targets.iter().map(|state| state.target.clone()).collect();
+    targets.iter().for_each(|target| fleet.sim.bring_up(target));
+    targets
+}
+
+#[test]
+fn node_that_is_delisted_and_then_freezes_is_evicted() {
+    for (remaining, settings) in [(&[][..], ""), (&[2], "causes = [\"down\"]\n")] {
+        let mut fleet = start_with_inventory_and_hook(&format!("{HOOK}{settings}"));
+        list_hosts(&mut fleet, &[1, 2]);
+        let targets = bring_up_listed(&mut fleet);
+        list_hosts(&mut fleet, remaining);
+        assert_eq!(fleet.run_for(10), [""; 0]);
+        fleet.sim.bring_down(&targets[0]);
+        assert_eq!(fleet.run_for(30), ["6s ns1 198-51-100-1"]);
+        assert_eq!(fleet.events[0].request.cause, EvictionCause::Down);
+    }
+}
+
+#[test]
+fn eviction_follows_its_machine_when_a_replacement_takes_the_name() {
+    let edge = |host| InventoryEntry {
+        name: Some("edge".into()),
+        ..InventoryEntry::new([198, 51, 100, host].into(), None)
+    };
+    for (seconds_before, expected) in [(2, &["3s ns1 198-51-100-1"][..]), (10, &[])] {
+        let mut fleet = start_with_inventory();
+        list_entries(&mut fleet, &[edge(1)]);
+        let targets = bring_up_listed(&mut fleet);
+        assert_eq!(fleet.run_for(10), [""; 0]);
+        fleet.sim.bring_down(&targets[0]);
+        assert_eq!(fleet.run_for(seconds_before).len(), 1 - expected.len());
+        list_entries(&mut fleet, &[edge(2)]);
+        assert_eq!(fleet.run_for(1), [""; 0]);
+        let replacement = fleet.sim.snapshot.pools[2].targets[1].target.clone();
+        fleet.sim.bring_up(&replacement);
+        assert_eq!(fleet.run_for(30), expected);
+    }
+}
+
+#[test]
+fn eviction_waits_for_a_ttl_after_the_last_peer_stops_returning_the_node() {
+    let [mut own, mut peer] = [(); 2].map(|()| EvictionSim::start(1, "", PLAY));
+    // The peer has no hook.
+    peer.hooks.clear();
+    let step = |own: &mut EvictionSim, other: &EvictionSim| {
+        let rotation = Some(Arc::new(other.servers[0].manager.rotation_report().clone()));
+        let peers = vec![PeerEvictions {
+            server: "peer".into(),
+            is_reachable: true,
+            claims: Arc::default(),
+            rotation,
+        }];
+        own.sim.advance(Duration::from_secs(1));
+        let (snapshot, fleet) =
+            (Arc::new(own.sim.snapshot.clone()), FleetEvictions { peers, ..FleetEvictions::default() });
+        own.servers[0].manager.update(&snapshot, &own.hooks, &fleet, own.sim.now)
+    };
+    own.apply_override("drain", "sin/sin-1");
+    let mut steps = Vec::new();
+    for second in 0..60 {
+        if second == 40 {
+            peer.apply_override("drain", "sin/sin-1");
+        }
+        steps.extend(step(&mut own, &peer).into_iter().map(|event| (second, event.step)));
+        assert_eq!(step(&mut peer, &own), []);
+    }
+    assert_eq!(
+        steps,
+        [(6, EvictionStep::Postponed(EvictionObstacle::ReturnedByPeer)), (46, EvictionStep::Attempt(1))]
+    );
+}
+
+#[test]
+fn failed_eviction_raises_a_warning_until_a_peer_succeeds_or_the_node_returns() {
+    let warnings = |fleet: &EvictionSim| {
+        let conditions = fleet.servers[0].manager.alert_conditions(fleet.sim.now, Duration::ZERO);
+        conditions.iter().map(|condition| condition.identity.kind).collect::<Vec<_>>()
+    };
+    for count in [1, 2] {
+        let mut fleet = EvictionSim::start(count, "", PLAY);
+        fleet.servers[0].error = transient_error();
+        fleet.apply_override("drain", "sin/sin-1");
+        fleet.run_for(13);
+        assert_eq!(warnings(&fleet), []);
+        fleet.run_for(2);
+        assert_eq!(warnings(&fleet), [AlertKind::EvictionFailed]);
+        fleet.restart(0);
+        fleet.run_for(30);
+        assert_eq!(warnings(&fleet).len(), usize::from(count == 1));
+        fleet.apply_override("clear", "sin/sin-1");
+        fleet.run_for(1);
+        assert_eq!(warnings(&fleet), []);
+    }
 }
 
 #[test]

@@ -14,7 +14,12 @@ use steerdns_core::fleet::members::{
 use steerdns_io::fleet::credentials::FleetCredentials;
 
 fn override_envelope(author: &str, clock: u64, verdict: &str) -> CommandEnvelope {
-    let command = FleetCommand::Override { target: "sin".into(), verdict: verdict.into(), until_ms: None };
+    let command = FleetCommand::Override {
+        target: "sin".into(),
+        addresses: Vec::new(),
+        verdict: verdict.into(),
+        until_ms: None,
+    };
     let (subject, author, seen_clocks) = (command.subject(), author.into(), BTreeMap::new());
     CommandEnvelope {
         subject,
@@ -213,6 +218,7 @@ fn command_with_a_long_reason_is_truncated_and_accepted() {
 fn command_from_a_newer_release_parses_as_unknown() {
     let first = FleetCredentials::create_fleet("ns1").unwrap();
     let command = FleetCommand::Scheduled {
+        addresses: Vec::new(),
         target: "sin".into(),
         verdict: "drain".into(),
         from_ms: 1_799_546_400_000,

@@ -11,9 +11,12 @@ use steerdns_core::authority::answer::worker::Worker;
 use steerdns_core::authority::impact::removals::RemovalBaseline;
 use steerdns_core::authority::plan::Plan;
 use steerdns_core::authority::publisher::PublisherEvent;
+use steerdns_core::health::overrides::{NodeSelector, RuntimeOverride};
 use steerdns_core::health::verdict::{FailureCause, ProbeResult};
 use steerdns_core::observability::alert::condition::AlertKind;
 use steerdns_core::observability::alert::evaluate::health_conditions;
+use steerdns_core::observability::alert::inventory::add_retention_conditions;
+use steerdns_core::observability::status::{DrainInputs, DrainTracker};
 use steerdns_core::topology::cluster::{Cluster, NodeOrigin};
 use steerdns_core::topology::discovery::DiscoverySource;
 use steerdns_core::topology::membership::Memberships;
@@ -380,6 +383,173 @@ fn overrides_apply_to_inventory_nodes_including_later_ones() {
     assert!(singapore_addresses(&sim).iter().all(|ip| ip.to_string().starts_with("203.0.113.")));
 }
 
+/// Starts a server whose inventory lists the hosts 1 and 9 as `edge` and `other`, and forces `edge` down.
+fn start_with_edge_forced_down() -> SimServer {
+    let mut sim = start_server(&config_files(INVENTORY));
+    list_edge(&mut sim, Some(1));
+    pass_checks(&mut sim, 1..=9);
+    sim.apply_override("hold-down", "sin/edge", None).unwrap();
+    sim
+}
+
+/// Lists host 9, and `host` under the name `edge`.
+fn list_edge(sim: &mut SimServer, host: Option<u8>) {
+    let edge = host.map(|host| labeled_entry(&host_address(host).to_string(), "edge", "1"));
+    list_entries(sim, &Vec::from_iter(edge.into_iter().chain([labeled_entry("198.51.100.9", "other", "1")])));
+}
+
+#[test]
+fn override_stays_with_its_machine_when_a_replacement_takes_the_name() {
+    let mut sim = start_with_edge_forced_down();
+    list_entries(&mut sim, &[labeled_entry("198.51.100.2", "edge", "1")]);
+    assert!(is_served_by(&sim, 9..=9), "the renamed machine is retained, but still forced down");
+    pass_checks(&mut sim, 2..=2);
+    assert!(is_served_by(&sim, 2..=2));
+
+    let (overrides, inventory) = (sim.publisher().overrides(), &sim.snapshot.plan.inventory);
+    for selector in ["198.51.100.1", "sin/198-51-100-1"] {
+        let target = overrides.find_bound_target(&NodeSelector::parse(selector).unwrap(), inventory);
+        assert_eq!(target.unwrap().to_string(), "sin/edge");
+    }
+    let second =
+        RuntimeOverride { addresses: Vec::new(), ..RuntimeOverride::clone(&sim.snapshot.overrides[0]) };
+    let second = overrides.bind_new_override(second, inventory);
+    assert_eq!(
+        (second.target.to_string(), second.addresses),
+        ("sin/198-51-100-2".into(), vec![host_address(2)])
+    );
+}
+
+#[test]
+fn override_survives_a_delisting_for_the_drain_time_and_then_ends() {
+    for (absence, has_survived) in [(DRAIN_TIME - SECOND, true), (DRAIN_TIME, false)] {
+        let mut sim = start_with_edge_forced_down();
+        fail_checks(&mut sim, 1..=1);
+        list_edge(&mut sim, None);
+        assert_eq!(sin_cluster(&sim.snapshot.plan).nodes.len(), 1);
+        sim.advance(absence);
+        list_edge(&mut sim, Some(1));
+        pass_checks(&mut sim, 1..=1);
+        sim.advance(DRAIN_TIME);
+        assert_eq!(sim.snapshot.overrides.len(), usize::from(has_survived));
+        assert_eq!(is_served_by(&sim, 9..=9), has_survived);
+    }
+}
+
+#[test]
+fn override_outlasts_the_drain_time_while_its_machine_is_retained() {
+    let mut sim = start_with_edge_forced_down();
+    list_entries(&mut sim, &[]);
+    sim.advance(2 * DRAIN_TIME);
+    assert!(is_served_by(&sim, 9..=9));
+}
+
+#[test]
+fn dead_node_keeps_its_alert_while_the_list_is_empty_but_not_after_scaling_to_zero() {
+    let mut sim = start_with_ten_nodes();
+    fail_checks(&mut sim, 10..=10);
+    list_entries(&mut sim, &[]);
+    sim.advance(SECOND);
+    assert_eq!(alert_kinds(&sim), [AlertKind::NodeDown]);
+    list_hosts(&mut sim, 1..=10);
+    assert_eq!(alert_kinds(&sim), [AlertKind::NodeDown]);
+    list_entries(&mut sim, &[]);
+    fail_checks(&mut sim, 1..=9);
+    assert_eq!((sin_cluster(&sim.snapshot.plan).nodes.len(), alert_kinds(&sim)), (0, vec![]));
+}
+
+#[test]
+fn outage_alerts_if_the_inventory_detects_it_before_the_health_checks_do() {
+    let mut sim = start_with_ten_nodes();
+    // Host 10 is delisted before any probe has failed.
+    for target in &sim.snapshot.pools[2].targets.clone()[..9] {
+        sim.record_failure(&target.target);
+    }
+    list_entries(&mut sim, &[]);
+    fail_checks(&mut sim, 1..=10);
+    assert!(alert_kinds(&sim).contains(&AlertKind::ClusterDown));
+}
+
+#[test]
+fn retention_for_longer_than_the_drain_time_raises_a_warning() {
+    let warnings = |sim: &SimServer| {
+        let mut conditions = Vec::new();
+        add_retention_conditions(&mut conditions, &sim.snapshot, sim.now, Duration::ZERO);
+        conditions.iter().map(|condition| condition.identity.kind).collect::<Vec<_>>()
+    };
+    let mut sim = start_with_ten_nodes();
+    list_hosts(&mut sim, 11..=11);
+    sim.advance(DRAIN_TIME - SECOND);
+    assert_eq!(warnings(&sim), []);
+    sim.advance(SECOND);
+    assert_eq!(warnings(&sim), [AlertKind::InventoryUnusable]);
+    pass_checks(&mut sim, 11..=11);
+    assert_eq!(warnings(&sim), []);
+}
+
+#[test]
+fn server_without_a_stored_list_is_loading_until_the_nodes_are_probed_or_the_fetch_fails() {
+    let is_loading = |sim: &SimServer| sim.snapshot.inventories.is_loading;
+    let [mut slow, mut failing, mut silent] = [(); 3].map(|()| start_server(&config_files(INVENTORY)));
+    slow.advance(5 * SECOND);
+    list_hosts(&mut slow, 1..=1);
+    assert!(is_loading(&slow) && is_loading(&failing) && !slow.snapshot.is_warming_up);
+    pass_checks(&mut slow, 1..=1);
+    failing.handle_event(PublisherEvent::InventoryFailed("sin".into()));
+    silent.advance(15 * SECOND);
+    assert_eq!([&slow, &failing, &silent, &slow.restart_after(SECOND)].map(is_loading), [false; 4]);
+}
+
+/// Starts a server whose DNS inventory lists two dual-stack machines as four nodes, which are up.
+fn start_with_unpaired_addresses() -> SimServer {
+    let mut files =
+        config_files("dns = \"edge.test\", networks = [\"198.51.100.0/24\", \"2001:db8::/64\"], max = 10");
+    files.append("small/clusters.toml", "capacity_per_node = 500\n");
+    files.append("small/live.example.com.toml", "ipv6 = \"far\"\n");
+    let mut sim = start_server(&files);
+    let addresses = ["198.51.100.1", "198.51.100.2", "2001:db8::1", "2001:db8::2"];
+    list_entries(&mut sim, &addresses.map(|ip| InventoryEntry::new(ip.parse().unwrap(), None)));
+    sim.snapshot.plan.targets.clone().iter().for_each(|target| sim.bring_up(target));
+    sim
+}
+
+#[test]
+fn dual_stack_machine_counts_once_for_capacity() {
+    let sim = start_with_unpaired_addresses();
+    assert_eq!(sin_cluster(&sim.snapshot.plan).total_capacity(), Some(1000));
+}
+
+#[test]
+fn dual_stack_machine_is_safe_to_stop_only_after_both_addresses_are_drained() {
+    let mut sim = start_with_unpaired_addresses();
+    let mut tracker = DrainTracker::new(sim.now);
+    let mut drain_and_wait = |target: &str| {
+        sim.apply_override("drain", target, None).unwrap();
+        let [_, progress] = [Duration::ZERO, DRAIN_TIME].map(|time| {
+            sim.advance(time);
+            let (snapshot, now, unix_now) = (&sim.snapshot, sim.now, sim.uptime());
+            let inputs =
+                DrainInputs { snapshot, steering: None, pending_servers: &|_| Vec::new(), now, unix_now };
+            tracker.update(inputs).remove(0).unwrap()
+        });
+        assert_eq!(progress.unpaired, ["sin/198-51-100-1"]);
+        assert!(progress.describe(|seconds| seconds.to_string()).contains("does not pair"));
+        progress.safe_to_stop
+    };
+    assert!(!drain_and_wait("sin/198-51-100-1"));
+    assert!(drain_and_wait("sin/2001-db8-0-0-0-0-0-1"));
+}
+
+#[test]
+fn second_instance_on_an_address_is_not_probed_while_the_first_is_listed() {
+    let mut sim = start_server(&config_files(&format!("{INVENTORY}, probe_port = \"list\"")));
+    for (ports, probed) in [(&[8002][..], 8002), (&[8001, 8002], 8002), (&[8001, 8003], 8001)] {
+        let entries = ports.iter().map(|port| InventoryEntry::new(host_address(1), Some(*port)));
+        list_entries(&mut sim, &entries.collect::<Vec<_>>());
+        assert_eq!(sim.snapshot.plan.targets.last().unwrap().spec.probe_addr.port(), probed);
+    }
+}
+
 #[test]
 fn reload_applies_new_networks_and_forgets_a_removed_inventory() {
     let mut sim = start_with_ten_nodes();
@@ -473,9 +643,20 @@ fn list_is_validated_against_the_bounds_and_labels() {
     assert_eq!(error(&[(outside, "", "")]), NodeListError::OutsideNetworks(outside.parse().unwrap()));
     assert_eq!(error(&[(one, "a.b", "")]), NodeListError::InvalidName(host_address(1)));
     assert_eq!(error(&[(one, "", "0")]), NodeListError::InvalidWeight(host_address(1)));
-    assert_eq!(error(&[(one, "a", "1"), (two, "a", "2")]), NodeListError::ConflictingWeights("a".into()));
-    assert_eq!(error(&[(one, "a", ""), (one, "b", "")]), NodeListError::ConflictingNames(host_address(1)));
     assert_eq!(error(&[(one, "fixed", "")]), NodeListError::NameInUse("fixed".into()));
+
+    let good = (one, "a", "1");
+    for (bad, expected) in [
+        ((two, "a.b", ""), NodeListError::InvalidName(host_address(2))),
+        ((two, "", "heavy"), NodeListError::InvalidWeight(host_address(2))),
+        ((two, "a", "2"), NodeListError::ConflictingWeights("a".into())),
+        ((one, "b", ""), NodeListError::ConflictingNames(host_address(1))),
+        ((two, "fixed", ""), NodeListError::NameInUse("fixed".into())),
+    ] {
+        let list = validate(&[bad, good]).unwrap();
+        assert_eq!(list.nodes(), validate(&[good]).unwrap().nodes());
+        assert_eq!(list.skipped_entries(), [expected]);
+    }
 }
 
 #[test]

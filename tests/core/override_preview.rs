@@ -54,6 +54,7 @@ fn start_healthy_server(clusters: &str) -> SimServer {
 fn drain(sim: &SimServer, target: &str) -> OverrideChange {
     OverrideChange::Set(RuntimeOverride {
         target: NodeSelector::parse(target).unwrap(),
+        addresses: Vec::new(),
         kind: OverrideKind::Drain,
         reason: "a test".into(),
         operator: "ana".into(),

@@ -54,6 +54,7 @@ impl OverrideFixture {
         let (target, reason, author) = (NodeSelector::parse("sin").unwrap(), "kernel".into(), "ana".into());
         RuntimeOverride {
             target,
+            addresses: Vec::new(),
             kind,
             reason,
             operator: author,

@@ -6,9 +6,10 @@ use std::process::{Command, Stdio};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
+use crate::support::fixture::{SINGAPORE, fetch_status, resolve_play};
 use crate::support::inventory::{
-    MockNodes, RehearsedInventory, alerting_fixture, node_addresses, rehearse_event, wait_for_members,
-    wait_for_nodes_up, write_inventory_clusters,
+    MockNodes, RehearsedInventory, alerting_fixture, fetch_events, node_addresses, rehearse_event,
+    wait_for_members, wait_for_nodes_up, write_inventory_clusters,
 };
 use crate::support::ports::free_port;
 use crate::support::programs::{ChildProcess, find_conda_programs};
@@ -64,6 +65,15 @@ impl ConsulAgent {
         }
     }
 
+    /// Registers an instance of the service `edge` at `address`, which Consul lists while it accepts connections.
+    fn register_checked_instance(&self, address: IpAddr, port: u16) {
+        let check =
+            json!({ "TCP": SocketAddr::new(address, port), "Interval": "1s", "FailuresBeforeCritical": 5 });
+        let service =
+            json!({ "ID": address, "Name": "edge", "Address": address, "Port": port, "Check": check });
+        assert!(self.try_put("/v1/agent/service/register", &service));
+    }
+
     /// Returns the keys of an `inventory` table that looks up `name` at this agent.
     fn inventory_keys(&self, name: &str) -> String {
         format!("dns = \"{name}\", resolvers = [\"{}\"]", self.dns)
@@ -111,4 +121,31 @@ fn srv_records_give_nodes_their_consul_names_and_ports() {
     wait_for_nodes_up(&server, 3);
     server.cli_stdout(&["drain", "sin/edge-2", "--reason", "kernel"]);
     wait_for_nodes_up(&server, 2);
+}
+
+#[test]
+fn blue_green_switch_ends_with_the_new_nodes_and_their_outage_pages() {
+    let Some(consul) = ConsulAgent::start() else { return };
+    let (fixture, nodes) = (alerting_fixture(""), MockNodes::reserve());
+    let (blue, green) = (node_addresses(1..=2), node_addresses(3..=4));
+    nodes.boot(&node_addresses(1..=4));
+    consul.list(&blue);
+    let source = format!("{}, drain = \"1s\"", consul.inventory_keys("edge.service.consul"));
+    write_inventory_clusters(&fixture, &source, nodes.port);
+    let server = fixture.start_warm_server();
+    wait_for_nodes_up(&server, 2);
+
+    consul.list(&[]);
+    green.iter().for_each(|address| consul.register_checked_instance(*address, nodes.port));
+    wait_until("only the new nodes are returned", || {
+        resolve_play(&server, SINGAPORE) == ["127.0.1.3", "127.0.1.4"]
+    });
+    wait_for_members(&server, [2, 0, 0]);
+    let has_paged = || fetch_events(&server, "alert").iter().any(|event| event["severity"] == "critical");
+    assert!(!has_paged());
+
+    drop(nodes);
+    wait_for_members(&server, [0, 0, 0]);
+    wait_until("the outage pages", has_paged);
+    assert_eq!(fetch_status(&server)["wrong"][0]["alert"], "ClusterDown");
 }

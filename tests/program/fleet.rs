@@ -12,6 +12,7 @@ use steerdns_io::clock::unix_now;
 use crate::dashboard_actions::{OPERATE_TOKEN, submit_form};
 use crate::support::dns_client::TestQuery;
 use crate::support::fixture::{SERVICES_TOML, SINGAPORE, ServerFixture, fetch_status, resolve_play};
+use crate::support::inventory::{FRANKFURT_NODE, MockNodes, node_addresses, write_inventory_clusters};
 use crate::support::mock_webhook::MockWebhook;
 use crate::support::ports::free_port;
 use crate::support::server_process::{ServerProcess, run_steerdns, wait_until, wait_until_with_details};
@@ -612,4 +613,35 @@ fn member_that_reloads_into_another_edition_is_reported() {
     });
     let table = fleet.servers[0].cli_stdout(&["status", "--fleet", "--format", "text"]);
     assert!(table.contains("differs (edition 2)"), "{table}");
+}
+
+#[test]
+fn override_stays_with_its_machine_and_ends_with_it_even_on_a_stopped_nameserver() {
+    let (hook, nodes) = (MockWebhook::start(&[]), MockNodes::reserve());
+    let mut fleet = TestFleet::start(
+        2,
+        &format!("[evict.edges]\nkind = \"webhook\"\nurl = \"http://{}/\"\n", hook.address),
+    );
+    let list_edge = |fixture: &ServerFixture, address: &str| {
+        let list = json!([{ "targets": [address], "labels": { "steerdns_node": "edge" } }]);
+        fixture.write_file("sin.json", &list.to_string());
+    };
+    nodes.boot(&node_addresses(1..=2));
+    list_edge(&fleet.fixture, "127.0.1.1");
+    write_inventory_clusters(&fleet.fixture, "file = \"../sin.json\", drain = \"1s\"", nodes.port);
+    fleet.servers.iter().for_each(|server| _ = server.cli_stdout(&["reload", "--accept-losses"]));
+    fleet.wait_for_answers(&["127.0.1.1"]);
+    fleet.servers[0].cli_stdout(&["down", "127.0.1.1", "--reason", "corrupt video"]);
+    fleet.wait_for_answers(&[FRANKFURT_NODE]);
+    assert_eq!(hook.wait_for_requests(1)[0].body["address"], "127.0.1.1");
+    assert_eq!(fetch_status(&fleet.servers[1])["overrides"][0]["addresses"], json!(["127.0.1.1"]));
+
+    assert!(fleet.servers.pop().unwrap().stop().success());
+    list_edge(&fleet.fixture, "127.0.1.2");
+    fleet.wait_for_answers(&["127.0.1.2"]);
+    wait_until("the override ends", || fetch_status(&fleet.servers[0])["overrides"] == json!([]));
+    // The stopped nameserver never sees a list without the address.
+    list_edge(&fleet.fixture, "127.0.1.1");
+    fleet.servers.push(ServerProcess::start(&fleet.config_path(2)));
+    fleet.wait_for_answers(&["127.0.1.1"]);
 }

@@ -237,6 +237,7 @@ impl SimServer {
         let until = lifetime.map(|lifetime| since + delay.unwrap_or_default() + lifetime);
         self.handle_event(PublisherEvent::Override(OverrideChange::Set(RuntimeOverride {
             target,
+            addresses: Vec::new(),
             kind,
             reason,
             operator: author,

@@ -122,7 +122,10 @@ impl DrainArgs {
         });
         let is_in_effect = entry.begins_in_s.is_none()
             && entry.progress.as_ref().is_some_and(|progress| progress.in_rotation.is_empty());
-        self.set.at.is_none() && is_in_effect && has_requested_length
+        // Another machine may have taken over the name.
+        let has_named_node = entry.addresses.is_empty()
+            || entry.nodes.iter().any(|node| node.eq_ignore_ascii_case(&entry.target));
+        self.set.at.is_none() && is_in_effect && has_requested_length && has_named_node
     }
 }
 

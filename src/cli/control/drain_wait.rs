@@ -76,6 +76,9 @@ impl AwaitedOverride {
                 Err("the running server does not support `--wait`; upgrade and restart the server".to_owned())
             }
             Some(progress) if progress.in_rotation.is_empty() => Ok(progress),
+            Some(progress) if !progress.unpaired.is_empty() => {
+                Err(format!("not safe to stop {target}: {}", progress.describe_rotation()))
+            }
             Some(progress) => Err(format!(
                 "not safe to stop {target}: {}; either some clients have no other healthy node, or a newer \
                  `up` override applies",

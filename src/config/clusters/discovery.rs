@@ -121,7 +121,13 @@ fn take_source(
             parse_endpoint(&url, headers.as_ref(), token_file, diagnostics).map(DiscoverySource::Url)
         }
         (None, Some(file), None) => {
-            file.parse_path(diagnostics).map(|path| DiscoverySource::File(path.value))
+            let path = file.parse_path(diagnostics)?;
+            if path.value.file_name().is_some_and(|name| name.to_string_lossy().contains(['*', '?', '['])) {
+                let note =
+                    Diagnostic::note(path.span, "`file` names one file, and does not expand glob patterns");
+                diagnostics.push(note.with_hint("write all nodes of the cluster to one file"));
+            }
+            Some(DiscoverySource::File(path.value))
         }
         (None, None, Some(name)) => parse_dns_source(&name, record_type.as_ref(), diagnostics),
         _ => {
@@ -165,7 +171,8 @@ fn parse_endpoint(
                 .push(Diagnostic::error(file.span.clone(), message).with_hint("remove one of the two"));
         }
     }
-    Some(DiscoveryEndpoint { url: text.into(), headers, roots: None })
+    let token_file = token_file.map(|file| file.value.clone());
+    Some(DiscoveryEndpoint { url: text.into(), headers, token_file, roots: None })
 }
 
 /// Validates an HTTP(S) URL and returns its host, or else the reason why the URL is invalid.

@@ -4,6 +4,8 @@
 //! [{ "targets": ["192.0.2.11:443"], "labels": { "steerdns_node": "sin-1" } }]
 //! ```
 
+mod json;
+
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 
@@ -98,9 +100,7 @@ fn decode_text(bytes: &[u8]) -> Result<&str, String> {
 fn parse_document(text: &str, syntax: TargetListSyntax) -> Result<SourceValue, String> {
     let source = Arc::new(SourceFile { path: "inventory".into(), text: text.into() });
     if syntax == TargetListSyntax::Json {
-        let json: serde_json::Value =
-            serde_json::from_str(text).map_err(|error| format!("invalid JSON: {error}"))?;
-        return Ok(SourceValue::from_json(&json, &SourceSpan { source, range: 0..0 }));
+        return json::parse_json(text, &SourceSpan { source, range: 0..0 });
     }
     // The parser stops after the first document, so the nodes of any other would be missing.
     let content = text
@@ -139,10 +139,15 @@ fn parse_group(group: &SourceValue) -> Result<Vec<Result<InventoryEntry, String>
         Some(SourceContent::List(targets)) => targets,
         Some(_) => return Err("`targets` must be a list".into()),
     };
-    let (name, weight) = (read_label(group, NAME_LABEL)?, read_label(group, WEIGHT_LABEL)?);
+    if let Some(SourceContent::List(_) | SourceContent::Scalar(_)) =
+        group.get("labels").map(|labels| &labels.content)
+    {
+        return Err("`labels` must be an object".into());
+    }
+    let (name, weight) = (read_label(group, NAME_LABEL), read_label(group, WEIGHT_LABEL));
     let parse_entry = |target: &SourceValue| -> Result<InventoryEntry, String> {
         let (ip, port) = parse_target(target.as_str().ok_or("each target must be a string")?)?;
-        Ok(InventoryEntry { ip, port, name: name.clone(), weight: weight.clone() })
+        Ok(InventoryEntry { ip, port, name: name.clone()?, weight: weight.clone()? })
     };
     // One more than the limit is enough for the caller to reject the list.
     Ok(targets.iter().take(MAX_TARGETS + 1).map(parse_entry).collect())
@@ -151,9 +156,6 @@ fn parse_group(group: &SourceValue) -> Result<Vec<Result<InventoryEntry, String>
 /// Returns the value of the label `name` in a Prometheus target group, or `None` if it is not set.
 fn read_label(group: &SourceValue, name: &str) -> Result<Option<String>, String> {
     let Some(labels) = group.get("labels") else { return Ok(None) };
-    if matches!(labels.content, SourceContent::List(_) | SourceContent::Scalar(_)) {
-        return Err("`labels` must be an object".into());
-    }
     match labels.get(name).map(|value| &value.content) {
         None | Some(SourceContent::Null) => Ok(None),
         Some(SourceContent::Scalar(text)) if text.len() <= MAX_LABEL_BYTES => Ok(Some(text.clone())),
@@ -258,7 +260,11 @@ mod tests {
             (br#"[{"targets": "192.0.2.1"}]"#, Json, "`targets` must be a list"),
             (br#"[{"targets": [{}]}]"#, Json, "each target must be a string"),
             (br#"[{"targets": [], "labels": []}]"#, Json, "`labels` must be an object"),
-            (br#"[{"labels": {"steerdns_node": []}}]"#, Json, "label `steerdns_node` must be a string"),
+            (
+                br#"[{"targets": ["192.0.2.1"], "labels": {"steerdns_node": []}}]"#,
+                Json,
+                "label `steerdns_node` must be a string",
+            ),
             (br#"[{"targets": ["edge.example.com:80"]}]"#, Json, "invalid target `edge.example.com:80`"),
             (br#"[{"targets": ["192.0.2.1:70000"]}]"#, Json, "invalid target `192.0.2.1:70000`"),
             (br#"[{"targets": ["http://a:hunter2@192.0.2.1"]}]"#, Json, "found a URL"),

@@ -9,7 +9,7 @@
 pub mod empty_file;
 pub(crate) mod filesystem;
 pub(crate) mod ignored_files;
-pub(crate) mod secrets;
+pub mod secrets;
 pub(crate) mod zone_filename;
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};

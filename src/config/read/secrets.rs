@@ -165,7 +165,7 @@ pub(crate) fn parse_check_key(bytes: &[u8]) -> Result<String, String> {
 }
 
 /// Parses the `token_file` of an inventory.
-pub(crate) fn parse_bearer_token(bytes: &[u8]) -> Result<String, String> {
+pub fn parse_bearer_token(bytes: &[u8]) -> Result<String, String> {
     parse_ascii_word(bytes, BEARER_TOKEN_BYTES_MAX)
 }
 

@@ -75,7 +75,8 @@ pub(super) static INVENTORY: TableSchema = TableSchema::new(&[
         "token_file",
         Text("path", "/etc/steerdns/inventory.token"),
         "",
-        "File containing a bearer token for `url`. Requires HTTPS, except on loopback addresses.",
+        "File containing a bearer token for `url`, which is read for each fetch. Requires HTTPS, except on \
+         loopback addresses.",
     ),
     optional_key(
         "roots",

@@ -180,8 +180,12 @@ mod tests {
         let day = |days: u64| Duration::from_secs(days * 86_400);
         let day_micros = |days| u64::try_from(day(days).as_micros()).unwrap();
         let override_command = |days, verdict: &str, target: &str| {
-            let action =
-                FleetCommand::Override { target: target.into(), verdict: verdict.into(), until_ms: None };
+            let action = FleetCommand::Override {
+                target: target.into(),
+                addresses: Vec::new(),
+                verdict: verdict.into(),
+                until_ms: None,
+            };
             let at_ms = day_micros(days) / 1000;
             fake_signed_command(CommandEnvelope {
                 subject: action.subject(),

@@ -9,6 +9,7 @@
 //! new server up to date.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -34,6 +35,9 @@ pub enum FleetCommand {
     Override {
         /// The affected nodes, as a [`NodeSelector`](crate::health::overrides::NodeSelector).
         target: String,
+        /// The machine that the override stays with, if any. Older releases ignore this, and follow the name.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        addresses: Vec<IpAddr>,
         /// The verdict to force on those nodes.
         verdict: String,
         /// When the override expires; `None` if it lasts until cleared.
@@ -45,6 +49,9 @@ pub enum FleetCommand {
     Scheduled {
         /// The affected nodes, as in [`FleetCommand::Override`].
         target: String,
+        /// The machine, as in [`FleetCommand::Override`].
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        addresses: Vec<IpAddr>,
         /// The verdict to force on those nodes.
         verdict: String,
         /// When the override starts.
@@ -89,6 +96,23 @@ pub enum FleetCommand {
 }
 
 impl FleetCommand {
+    /// Creates the command that clears the override of `target` that starts at `from_ms`, or immediately.
+    pub fn clear_override(target: String, from_ms: Option<u64>) -> FleetCommand {
+        let (addresses, verdict, until_ms) = (Vec::new(), "clear".into(), None);
+        match from_ms {
+            Some(from_ms) => FleetCommand::Scheduled { target, addresses, verdict, from_ms, until_ms },
+            None => FleetCommand::Override { target, addresses, verdict, until_ms },
+        }
+    }
+
+    /// Returns the addresses of the machine that an override stays with.
+    pub fn machine_addresses(&self) -> &[IpAddr] {
+        match self {
+            FleetCommand::Override { addresses, .. } | FleetCommand::Scheduled { addresses, .. } => addresses,
+            _ => &[],
+        }
+    }
+
     /// Returns the key that names what this operator command applies to, such as `override fra` (an override
     /// of the cluster `fra`) or `commit` (the pinned Git commit). Of several commands with the same key, only
     /// the newest is in effect.
@@ -288,8 +312,12 @@ pub(super) mod tests {
         seen: &[(&str, u64)],
         verdict: &str,
     ) -> CommandEnvelope {
-        let command =
-            FleetCommand::Override { target: "sin".into(), verdict: verdict.into(), until_ms: None };
+        let command = FleetCommand::Override {
+            target: "sin".into(),
+            addresses: Vec::new(),
+            verdict: verdict.into(),
+            until_ms: None,
+        };
         let (subject, author) = (command.subject(), author.into());
         let seen = seen.iter().map(|(author, clock)| ((*author).into(), *clock)).collect();
         CommandEnvelope {

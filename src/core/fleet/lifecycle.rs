@@ -147,10 +147,13 @@ impl Lifecycle {
             Some("withdrawn by an operator")
         } else if let Some(cause) = self.first_sync.cause() {
             Some(cause)
-        } else {
+        } else if self.phase != ServerPhase::Serving {
+            None
+        } else if snapshot.is_warming_up {
             // This ends at most a second after startup, whatever the health checks report.
-            (snapshot.is_warming_up && self.phase == ServerPhase::Serving)
-                .then_some("waiting for the initial health checks")
+            Some("waiting for the initial health checks")
+        } else {
+            snapshot.inventories.is_loading.then_some("waiting for the first list of an inventory")
         }
     }
 }

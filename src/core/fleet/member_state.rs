@@ -16,6 +16,7 @@ use crate::base::edition::Edition;
 use crate::health::failback::{FailbackRecord, FailbackRecords, PoolName};
 use crate::health::quorum::{ClusterVotes, VotesByCluster};
 use crate::observability::eviction::claim::{EvictionClaim, EvictionClaims, EvictionKey};
+use crate::observability::eviction::rotation::RotationReport;
 use crate::topology::cluster::IpFamily;
 
 /// The gossip key of [`MemberSummary`].
@@ -26,6 +27,8 @@ pub const LINKS_KEY: &str = "links";
 pub const SYNC_KEY: &str = "sync";
 /// The gossip key of a server's eviction claims.
 pub const EVICTIONS_KEY: &str = "evictions";
+/// The gossip key of [`RotationReport`].
+pub const ROTATION_KEY: &str = "rotation";
 /// The prefix of the gossip keys of health votes. A cluster key follows.
 pub const VOTES_KEY_PREFIX: &str = "votes/";
 /// The prefix of the gossip keys under which a server reports whether clusters have failed.
@@ -99,6 +102,8 @@ pub struct MemberState {
     pub notifications: Arc<NotificationRecords>,
     /// The evictions that the server has started or recorded as done.
     pub evictions: Arc<EvictionClaims>,
+    /// See [`FleetMember::rotation_report`](super::members::FleetMember::rotation_report).
+    pub(super) rotation: Option<Arc<RotationReport>>,
 }
 
 /// Encodes this server's manual failback states for the other nameservers, as one JSON gossip value per
@@ -139,6 +144,7 @@ impl MemberState {
                 let claims: Vec<(EvictionKey, EvictionClaim)> = parse_json_or_default(text);
                 self.evictions = Arc::new(claims.into_iter().collect());
             }
+            (ROTATION_KEY, _) => self.rotation = serde_json::from_str(text).ok(),
             (NOTIFICATION_KEY_PREFIX, number) => {
                 match (Arc::make_mut(&mut self.notifications), serde_json::from_str(text)) {
                     (records, Ok(record)) => _ = records.insert(number.into(), Arc::new(record)),

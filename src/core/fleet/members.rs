@@ -13,8 +13,9 @@ use base64::engine::general_purpose::STANDARD_NO_PAD;
 
 use super::clock_report::ClockReport;
 use super::gossip_entry::{GossipEntry, MAX_ENTRY_LEN};
-use super::member_state::{MemberState, SYNC_KEY};
+use super::member_state::{MemberState, ROTATION_KEY, SYNC_KEY};
 use super::signing::{Base64Bytes, MemberSigner, MemberVerifier};
+use crate::observability::eviction::rotation::RotationReport;
 
 /// A server's votes expire this long after its last heartbeat.
 pub const LIVENESS_TIMEOUT: Duration = Duration::from_secs(5);
@@ -179,6 +180,12 @@ impl FleetMember {
     /// Returns the unparsed value that this peer nameserver published through gossip under `key`, if any.
     pub fn raw_value(&self, key: &str) -> Option<&Arc<str>> {
         self.values.get(key).map(|(_, value)| value)
+    }
+
+    /// Returns the report of this peer's current run. An older release sends none, even after a downgrade.
+    pub fn rotation_report(&self) -> Option<Arc<RotationReport>> {
+        let (stamp, _) = self.values.get(ROTATION_KEY)?;
+        self.state.rotation.clone().filter(|_| *stamp >= self.generation)
     }
 
     /// Returns this peer nameserver's certificate, which is empty until it is known.

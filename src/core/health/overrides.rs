@@ -4,10 +4,12 @@
 mod change;
 pub(crate) mod forecast;
 mod lifecycle;
+mod machine;
 mod persistence;
 mod scheduled;
 mod selector;
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -34,6 +36,9 @@ pub const MAX_TEXT_CHARS: usize = 200;
 pub struct RuntimeOverride {
     /// The nodes that the override applies to.
     pub target: NodeSelector,
+    /// If `target` named one node of an inventory, the addresses of that machine. The override then applies to
+    /// the node that has one of them, whatever its name. Empty otherwise.
+    pub addresses: Vec<IpAddr>,
     /// `drain`, `down` or `up`.
     pub kind: OverrideKind,
     /// The operator's reason.
@@ -123,6 +128,9 @@ pub struct OverrideStore {
     /// Overrides that had expired according to the wall clock at startup, or when that clock was set. They
     /// are reactivated if the clock turns out to have been ahead.
     clock_expired: Vec<OverrideEntry>,
+    /// When the overrides of each machine that has left its inventory's list end, unless it returns. A restart
+    /// starts these periods again.
+    absences: Vec<machine::MachineAbsence>,
 }
 
 impl OverrideStore {
@@ -222,7 +230,7 @@ impl OverrideStore {
     /// matching one that an operator set at runtime, or else the one in the configuration. Returns `None` if
     /// there is neither.
     pub fn effective_override(&self, cluster: &Cluster, node: &Node) -> Option<EffectiveOverride> {
-        match self.active_overrides().rev().find(|runtime| runtime.target.matches_node(cluster, node)) {
+        match self.active_overrides().rev().find(|runtime| runtime.matches_node(cluster, node)) {
             Some(runtime) => Some(EffectiveOverride {
                 kind: runtime.kind,
                 reason: runtime.reason.clone(),
@@ -265,6 +273,7 @@ mod tests {
     ) -> OverrideChange {
         OverrideChange::Set(RuntimeOverride {
             target: NodeSelector::parse(target).unwrap(),
+            addresses: Vec::new(),
             kind,
             reason: "disk".into(),
             operator: "ana".into(),

@@ -234,6 +234,9 @@ pub struct ServiceStatus {
 pub struct OverrideStatus {
     /// The target of the override.
     pub target: String,
+    /// The addresses of the machine from an inventory that the override stays with, if any.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub addresses: Vec<std::net::IpAddr>,
     /// `drain`, `down` or `up`.
     pub verdict: StatusKeyword,
     /// The operator's reason.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::dns::wire::digest::stable_digest;
 use crate::dns::wire::name::Name;
-use crate::topology::discovery::NodeDiscovery;
+use crate::topology::discovery::{DiscoverySource, NodeDiscovery};
 use crate::topology::geo::location::GeoPoint;
 
 /// Maximum number of clusters in an inventory. Keeps IDs small.
@@ -181,17 +181,16 @@ impl NodeOrigin {
     /// now or listed it earlier. Configured nodes and the stand-ins that commands use when they have no list
     /// do not count.
     pub fn is_discovered(self) -> bool {
-        self == NodeOrigin::Listed || self.is_departing()
+        self == NodeOrigin::Listed || self.is_delisted()
     }
 
-    /// Returns whether the external inventory (service discovery source) that the node came from no longer
-    /// lists it.
-    pub fn is_departing(self) -> bool {
-        self == NodeOrigin::Failed || self.is_scaled_in()
+    /// Returns whether the node's inventory no longer lists it.
+    pub fn is_delisted(self) -> bool {
+        self == NodeOrigin::Failed || self.is_expected_to_stop()
     }
 
     /// Returns whether the node left its inventory's list before any failure, so that it is expected to go down.
-    pub(crate) fn is_scaled_in(self) -> bool {
+    pub(crate) fn is_expected_to_stop(self) -> bool {
         matches!(self, NodeOrigin::Retained | NodeOrigin::Draining)
     }
 }
@@ -329,6 +328,11 @@ impl Node {
         Node { key: key.into(), addresses, weight: 1, static_override: None, origin: NodeOrigin::Configured }
     }
 
+    /// Returns whether the node has any of `addresses`, and so is the machine that they identify.
+    pub fn has_any_address(&self, addresses: &[IpAddr]) -> bool {
+        self.addresses.iter().any(|address| addresses.contains(&address.ip))
+    }
+
     /// Creates the single node of an external target: a cluster that clients reach through a CNAME to the
     /// hostname `target`. The node gets a placeholder IP address.
     pub fn from_external_target(target: &Name) -> Node {
@@ -342,6 +346,15 @@ impl Node {
 /// hosts.
 pub fn placeholder_address(target: &Name) -> IpAddr {
     IpAddr::V4(Ipv4Addr::from((stable_digest([target.as_wire()]) >> 40) as u32))
+}
+
+/// Derives a name for a discovered node from its address, such as `192-0-2-11` or `2001-db8-0-0-0-0-0-11`.
+/// IPv6 addresses are not compressed, because a DNS label cannot start or end with a hyphen.
+pub(crate) fn key_for_address(ip: IpAddr) -> String {
+    match ip {
+        IpAddr::V4(v4) => v4.to_string().replace('.', "-"),
+        IpAddr::V6(v6) => v6.segments().map(|segment| format!("{segment:x}")).join("-"),
+    }
 }
 
 /// Formats a node's IP address for display. Returns `by name` for an address in 0.0.0.0/8, which stands in
@@ -409,7 +422,33 @@ impl Cluster {
         if self.nodes.iter().any(|node| node.origin == NodeOrigin::Placeholder) {
             return self.max_capacity();
         }
-        self.capacity_for_nodes(self.nodes.len())
+        if self.capacity_per_node.is_none() {
+            return self.capacity;
+        }
+        self.capacity_for_nodes(self.sum_by_machine(|_| 1.0) as usize)
+    }
+
+    /// Returns the family of `node` if it is *unpaired*: it may be one half of a dual-stack machine, whose
+    /// other address is another node. DNS records do not say which addresses belong together, and neither
+    /// does a list without names.
+    pub(crate) fn unpaired_family(&self, node: &Node) -> Option<IpFamily> {
+        let source = &self.discovery.as_ref().filter(|_| node.origin.is_discovered())?.source;
+        let [address] = &node.addresses[..] else { return None };
+        let is_from_dns = matches!(source, DiscoverySource::DnsAddresses(_) | DiscoverySource::DnsSrv(_));
+        (is_from_dns || *node.key == key_for_address(address.ip)).then(|| IpFamily::from_address(address.ip))
+    }
+
+    /// Adds up `value`, which takes a node's index, so that each machine counts once. Of the
+    /// [unpaired](Cluster::unpaired_family) nodes, only the family with the larger sum counts.
+    pub(crate) fn sum_by_machine(&self, value: impl Fn(usize) -> f64) -> f64 {
+        let (mut paired, mut unpaired) = (0.0, [0.0_f64; 2]);
+        for (index, node) in self.nodes.iter().enumerate() {
+            match self.unpaired_family(node) {
+                Some(family) => unpaired[family as usize] += value(index),
+                None => paired += value(index),
+            }
+        }
+        paired + unpaired[0].max(unpaired[1])
     }
 
     /// Returns the load that the cluster can handle when its external inventory (service discovery source),

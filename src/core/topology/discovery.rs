@@ -49,6 +49,8 @@ pub struct DiscoveryEndpoint {
     pub url: String,
     /// The request headers, including `Authorization` if there is a token. Their values may be secret.
     pub headers: Vec<(String, String)>,
+    /// The file with the bearer token, which is read again for each request because tokens rotate.
+    pub token_file: Option<PathBuf>,
     /// The trusted root certificates in PEM format, or `None` for the default ones.
     pub roots: Option<Arc<[u8]>>,
 }

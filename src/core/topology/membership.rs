@@ -23,12 +23,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::topology::cluster::{
     Cluster, FAMILY_ADDRESSES_MAX, IpFamily, Node, NodeAddress, NodeOrigin, OverrideKind, StaticOverride,
-    WEIGHT_MAX,
+    WEIGHT_MAX, key_for_address,
 };
-use crate::topology::node_list::{ListedNode, NodeList, key_for_address};
+use crate::topology::node_list::{ListedNode, NodeList};
 
 /// The reason that is shown for the drain of a node that left its inventory's list.
-const DRAIN_REASON: &str = "removed from the inventory";
+pub(crate) const DRAIN_REASON: &str = "removed from the inventory";
 
 /// The nodes that inventories gave each cluster, by cluster key. This is what a server stores.
 pub type Memberships = BTreeMap<String, ClusterMembership>;
@@ -53,8 +53,10 @@ pub struct ClusterMembership {
 pub(crate) enum NodeHealth {
     /// No address passes all its checks, and one fails.
     Failing,
-    /// The node has not been probed.
+    /// The node has not been probed, or has never been up.
     Unknown,
+    /// The node is up, but its latest probe has failed or is late.
+    Suspect,
     /// An address passes all its checks.
     Working,
 }
@@ -75,16 +77,33 @@ impl AddressHealth {
         known.copied().max().unwrap_or(NodeHealth::Unknown)
     }
 
-    fn count_working(&self, nodes: &[ListedNode]) -> usize {
-        nodes.iter().filter(|node| self.node_health(node.addresses.keys()) == NodeHealth::Working).count()
+    pub(crate) fn is_failing(&self, node: &ListedNode) -> bool {
+        self.node_health(node.addresses.keys()) == NodeHealth::Failing
+    }
+
+    fn is_up<'a>(&self, addresses: impl Iterator<Item = &'a IpAddr>) -> bool {
+        self.node_health(addresses) >= NodeHealth::Suspect
+    }
+
+    fn working_nodes<'n>(&self, nodes: &'n [ListedNode]) -> Vec<&'n ListedNode> {
+        nodes.iter().filter(|node| self.is_up(node.addresses.keys())).collect()
     }
 }
 
+/// Counts the nodes of the more numerous family, because a dual-stack machine may be listed as two nodes.
+fn count_machines<'n>(nodes: impl IntoIterator<Item = &'n ListedNode>) -> usize {
+    let mut counts = [0; 2];
+    for node in nodes {
+        counts[0] += usize::from(node.addresses.keys().any(IpAddr::is_ipv4));
+        counts[1] += usize::from(node.addresses.keys().any(IpAddr::is_ipv6));
+    }
+    counts[0].max(counts[1])
+}
+
 impl ClusterMembership {
-    /// Returns the number of nodes that the cluster's external inventory (service discovery source) no longer
-    /// lists, but that have not been removed from the cluster yet.
-    pub(crate) fn departing_count(&self) -> usize {
-        self.retained.len() + self.failed.len() + self.draining.len()
+    /// Iterates over the nodes that have left the list, but have not been removed yet.
+    pub(crate) fn delisted(&self) -> impl Iterator<Item = &ListedNode> {
+        self.retained.iter().chain(&self.failed).chain(&self.draining)
     }
 
     /// Updates the cluster's nodes to a new `list` from its external inventory (service discovery source).
@@ -101,7 +120,10 @@ impl ClusterMembership {
         for node in std::mem::take(&mut self.listed) {
             if is_present(&node) {
                 present.push(node);
-            } else if health.node_health(node.addresses.keys()) == NodeHealth::Failing {
+            } else if let NodeHealth::Failing | NodeHealth::Suspect =
+                health.node_health(node.addresses.keys())
+            {
+                // The inventory may detect a failure sooner than the health checks do.
                 self.failed.push(node);
             } else {
                 self.retained.push(node);
@@ -113,6 +135,11 @@ impl ClusterMembership {
         };
         self.listed = list.nodes().to_vec();
         self.listed.sort_by_cached_key(seniority);
+        // Another instance on the same address may still be booting, so the probes keep their port.
+        let old_ports: BTreeMap<_, _> = present.iter().flat_map(|node| &node.addresses).collect();
+        for (ip, port) in self.listed.iter_mut().flat_map(|node| &mut node.addresses) {
+            *port = old_ports.get(ip).and_then(|old| old.filter(|old| list.has_port(*ip, *old))).or(*port);
+        }
         // A replacement machine may have taken over the name of an absent node.
         for node in self.retained.iter_mut().chain(&mut self.failed).chain(&mut self.draining) {
             if let Some(ip) = node.addresses.keys().next()
@@ -134,21 +161,39 @@ impl ClusterMembership {
         let has_recovered =
             |node: &mut ListedNode| health.node_health(node.addresses.keys()) == NodeHealth::Working;
         self.retained.extend(self.failed.extract_if(.., has_recovered));
-        let required = usize::from(cluster.min_nodes).min(self.listed.len()).max(1);
-        let has_replacements = health.count_working(&self.listed) >= required;
+        let required = usize::from(cluster.min_nodes).min(count_machines(&self.listed)).max(1);
+        let has_replacements = count_machines(health.working_nodes(&self.listed)) >= required;
         self.draining
             .extend(self.retained.extract_if(.., |node| has_replacements || is_listed_elsewhere(node)));
         self.failed.retain(|node| !is_listed_elsewhere(node));
     }
 
-    /// Returns whether `cluster` has `min_nodes` working nodes that are not draining.
-    pub(crate) fn has_enough_nodes(&self, cluster: &Cluster, health: &AddressHealth) -> bool {
-        let is_working = |node: &&Node| {
-            health.node_health(node.addresses.iter().map(|address| &address.ip)) == NodeHealth::Working
+    /// Removes the retained nodes for which `has_stopped` is true, and the failed nodes that no longer show an
+    /// outage of `cluster`.
+    pub(crate) fn remove_stopped_nodes(
+        &mut self,
+        cluster: &Cluster,
+        health: &AddressHealth,
+        is_failing_open: bool,
+        has_stopped: impl Fn(&ListedNode) -> bool,
+    ) {
+        let is_up = |node: &&Node| health.is_up(node.addresses.iter().map(|address| &address.ip));
+        let configured = cluster.configured_nodes().filter(is_up).count();
+        // If most of the absent nodes left before they stopped, the cluster is scaling in.
+        let mut available = match self.retained.len() > self.failed.len() {
+            true => self.retained.iter().collect(),
+            false => health.working_nodes(&self.retained),
         };
-        let configured = cluster.configured_nodes().filter(is_working).count();
-        let working = configured + health.count_working(&self.listed) + health.count_working(&self.retained);
-        working >= usize::from(cluster.min_nodes).max(1)
+        available.extend(health.working_nodes(&self.listed));
+        let is_outage =
+            is_failing_open || configured + count_machines(available) < usize::from(cluster.min_nodes).max(1);
+        let retained_count = self.retained.len();
+        self.retained.retain(|node| !has_stopped(node));
+        // While all absent nodes keep running, the list may be broken, and says nothing about the failed ones.
+        let is_list_suspect = retained_count > 0 && self.retained.len() == retained_count;
+        if !is_outage && !is_list_suspect {
+            self.failed.clear();
+        }
     }
 
     /// Returns all nodes of `cluster`: its configured ones, followed by those from its external inventory

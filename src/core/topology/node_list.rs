@@ -6,7 +6,7 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::topology::cluster::{Cluster, FAMILY_ADDRESSES_MAX, IpFamily, WEIGHT_MAX};
+use crate::topology::cluster::{Cluster, FAMILY_ADDRESSES_MAX, IpFamily, WEIGHT_MAX, key_for_address};
 
 /// The label that names a node. Addresses with the same name form one node.
 pub const NAME_LABEL: &str = "steerdns_node";
@@ -43,10 +43,13 @@ pub struct ListedNode {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeList {
     nodes: Vec<ListedNode>,
+    /// Every listed port of every address.
+    ports: BTreeSet<(IpAddr, u16)>,
     rejected: Vec<IpAddr>,
+    skipped: Vec<NodeListError>,
 }
 
-/// Why a list of nodes is rejected as a whole.
+/// Why a list of nodes is rejected, or one of its entries is skipped.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NodeListError {
     /// The cluster does not set `inventory`.
@@ -117,23 +120,19 @@ impl NodeList {
     /// Validates `entries`, the addresses that service discovery lists for `cluster`, and groups them into
     /// nodes by name.
     ///
-    /// Skips addresses outside the permitted `networks` (see [`NodeList::rejected_addresses`]). An address
-    /// with several ports keeps the lowest. The list may repeat configured nodes, which then take precedence.
+    /// Skips addresses outside the permitted `networks` and entries with unusable labels, unless no node would
+    /// remain. Of two entries that conflict, the one with the lower address or port applies. An address with
+    /// several ports gets the lowest. The list may repeat configured nodes, which then take precedence.
     pub fn from_entries(cluster: &Cluster, entries: &[InventoryEntry]) -> Result<NodeList, NodeListError> {
         let discovery = cluster.discovery.as_deref().ok_or(NodeListError::NoInventory)?;
         let configured: BTreeSet<IpAddr> =
             cluster.configured_nodes().flat_map(|node| &node.addresses).map(|address| address.ip).collect();
         let mut nodes: BTreeMap<String, ListedNode> = BTreeMap::new();
         let mut keys: BTreeMap<IpAddr, String> = BTreeMap::new();
-        let mut rejected = BTreeSet::new();
-        for entry in entries {
-            let ip = entry.ip.to_canonical();
-            if !discovery.is_address_allowed(ip) {
-                rejected.insert(ip);
-                continue;
-            }
+        let (mut ports, mut rejected, mut skipped) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
+        let mut add_entry = |entry: &InventoryEntry, ip: IpAddr| {
             let (key, weight) = (entry.node_key()?, entry.node_weight()?);
-            if keys.insert(ip, key.clone()).is_some_and(|other| other != key) {
+            if keys.get(&ip).is_some_and(|other| *other != key) {
                 return Err(NodeListError::ConflictingNames(ip));
             }
             if !configured.contains(&ip)
@@ -142,12 +141,27 @@ impl NodeList {
                 return Err(NodeListError::NameInUse(key));
             }
             let empty = ListedNode { key: key.clone(), addresses: BTreeMap::new(), weight };
-            let node = nodes.entry(key).or_insert(empty);
+            let node = nodes.entry(key.clone()).or_insert(empty);
             if node.weight != weight {
-                return Err(NodeListError::ConflictingWeights(node.key.clone()));
+                return Err(NodeListError::ConflictingWeights(key));
             }
-            let port = node.addresses.entry(ip).or_default();
-            *port = [*port, entry.port].into_iter().flatten().filter(|port| *port != 0).min();
+            keys.insert(ip, key);
+            let port = entry.port.filter(|port| *port != 0);
+            ports.extend(port.map(|port| (ip, port)));
+            let lowest = node.addresses.entry(ip).or_default();
+            *lowest = [*lowest, port].into_iter().flatten().min();
+            Ok(())
+        };
+        for entry in BTreeSet::from_iter(entries) {
+            let ip = entry.ip.to_canonical();
+            if discovery.is_address_allowed(ip) {
+                skipped.extend(add_entry(entry, ip).err());
+            } else {
+                rejected.insert(ip);
+            }
+        }
+        if let Some(first) = skipped.first().filter(|_| nodes.is_empty()) {
+            return Err(first.clone());
         }
         if let Some(first) = rejected.first().filter(|_| nodes.is_empty()) {
             return Err(NodeListError::OutsideNetworks(*first));
@@ -161,7 +175,8 @@ impl NodeList {
                 return Err(NodeListError::TooManyAddresses(family));
             }
         }
-        Ok(NodeList { nodes: nodes.into_values().collect(), rejected: rejected.into_iter().collect() })
+        let (nodes, rejected) = (nodes.into_values().collect(), rejected.into_iter().collect());
+        Ok(NodeList { nodes, ports, rejected, skipped })
     }
 
     /// Returns the nodes that service discovery lists for the cluster, sorted by name.
@@ -174,14 +189,14 @@ impl NodeList {
     pub fn rejected_addresses(&self) -> &[IpAddr] {
         &self.rejected
     }
-}
 
-/// Derives a name for a discovered node from its address, such as `192-0-2-11` or `2001-db8-0-0-0-0-0-11`.
-/// IPv6 addresses are not compressed, because a DNS label cannot start or end with a hyphen.
-pub(super) fn key_for_address(ip: IpAddr) -> String {
-    match ip {
-        IpAddr::V4(v4) => v4.to_string().replace('.', "-"),
-        IpAddr::V6(v6) => v6.segments().map(|segment| format!("{segment:x}")).join("-"),
+    /// Returns what was wrong with each entry that was skipped because of its labels.
+    pub fn skipped_entries(&self) -> &[NodeListError] {
+        &self.skipped
+    }
+
+    pub(super) fn has_port(&self, ip: IpAddr, port: u16) -> bool {
+        self.ports.contains(&(ip, port))
     }
 }
 

@@ -8,9 +8,11 @@ use hyper::body::Incoming;
 use hyper::{Request, Response, StatusCode};
 use url::{Host, Position, Url};
 
+use super::file::read_file;
 use super::{MAX_LIST_BYTES, oversized_message};
 use crate::notifier::http::{connect_tcp, convert_hyper_error, exchange};
 use crate::notifier::tls;
+use steerdns_config::read::secrets::parse_bearer_token;
 use steerdns_core::topology::discovery::DiscoveryEndpoint;
 
 /// Downloads a cluster's list of nodes with a GET request to a service discovery `endpoint` on a new
@@ -25,6 +27,32 @@ pub(super) async fn download_list(
     endpoint: &DiscoveryEndpoint,
     interval: Duration,
 ) -> Result<Vec<u8>, String> {
+    let Some(path) = &endpoint.token_file else {
+        return send_request(endpoint, &endpoint.headers, interval).await;
+    };
+    match read_file(path)
+        .await
+        .and_then(|bytes| parse_bearer_token(&bytes).map_err(|reason| format!("the file {reason}")))
+    {
+        Ok(token) => {
+            let mut headers = endpoint.headers.clone();
+            headers.retain(|(name, _)| !name.eq_ignore_ascii_case("authorization"));
+            headers.push(("Authorization".into(), format!("Bearer {token}")));
+            send_request(endpoint, &headers, interval).await
+        }
+        // The file may be in the middle of a rotation, so the token from the last reload gets a chance.
+        Err(reason) => {
+            let result = send_request(endpoint, &endpoint.headers, interval).await;
+            result.map_err(|error| format!("{error}; `token_file` is unusable ({reason})"))
+        }
+    }
+}
+
+async fn send_request(
+    endpoint: &DiscoveryEndpoint,
+    headers: &[(String, String)],
+    interval: Duration,
+) -> Result<Vec<u8>, String> {
     let url = Url::parse(&endpoint.url).map_err(|error| format!("invalid URL: {error}"))?;
     let host = match url.host() {
         Some(Host::Ipv6(ip)) => ip.to_string(),
@@ -32,7 +60,7 @@ pub(super) async fn download_list(
         None => return Err("invalid URL: the host is missing".into()),
     };
     let port = url.port_or_known_default().ok_or("invalid URL: the port is missing")?;
-    let request = build_request(&url, &endpoint.headers, interval)?;
+    let request = build_request(&url, headers, interval)?;
     let response = async {
         let stream = connect_tcp(&host, port).await?;
         if url.scheme() == "https" {

@@ -45,7 +45,7 @@ pub async fn fetch_inventory(
                 let is_json =
                     path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("json"));
                 let syntax = if is_json { TargetListSyntax::Json } else { TargetListSyntax::Yaml };
-                parse_list(file::read_list(path).await?, syntax).await
+                parse_list(file::read_file(path).await?, syntax).await
             }
             DiscoverySource::DnsAddresses(name) => dns::list_addresses(name, resolvers).await,
             DiscoverySource::DnsSrv(name) => {

@@ -1,6 +1,7 @@
 //! Persists the overrides that operators set at run time, with their expiry times.
 
 use std::io;
+use std::net::IpAddr;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -24,6 +25,8 @@ pub const OVERRIDES_FILE: &str = "overrides.json";
 #[derive(Serialize, Deserialize)]
 struct OverrideRow {
     target: String,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    addresses: Vec<IpAddr>,
     verdict: StoredOverrideKind,
     why: String,
     who: String,
@@ -73,6 +76,7 @@ pub fn write_overrides(
     let rows = overrides.iter().map(
         |OverrideEntry { runtime: entry, stage, is_expiry_reported: is_expired, .. }| OverrideRow {
             target: entry.target.to_string(),
+            addresses: entry.addresses.clone(),
             verdict: match entry.kind {
                 OverrideKind::Drain => StoredOverrideKind::Drain,
                 OverrideKind::Down => StoredOverrideKind::Down,
@@ -135,6 +139,7 @@ fn parse_override(row: Value, now: SystemTime, instant: Instant) -> Result<Overr
     };
     let entry = RuntimeOverride {
         target: NodeSelector::parse(&row.target)?,
+        addresses: row.addresses,
         kind: match row.verdict {
             StoredOverrideKind::Drain => OverrideKind::Drain,
             StoredOverrideKind::Down => OverrideKind::Down,
@@ -181,6 +186,7 @@ mod tests {
         let (target, why, who) = (NodeSelector::parse(target).unwrap(), "disk \"0\"".into(), "ana".into());
         let entry = RuntimeOverride {
             target,
+            addresses: vec![IpAddr::from([192, 0, 2, 11])],
             kind,
             reason: why,
             operator: who,

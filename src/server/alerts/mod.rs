@@ -327,7 +327,8 @@ fn collect_server_conditions(
         now,
     ));
     conditions.extend(unusable_source_conditions(&inputs.unusable_sources));
-    conditions.extend(stats.inventories().alert_conditions());
+    conditions.extend(stats.inventories().alert_conditions(&snapshot_cell.load(), Instant::now(), now));
+    conditions.extend(stats.evictions().alert_conditions());
     conditions.extend(unwritable_state_condition(&stats.write_errors().faults()));
     conditions.extend(lost_state_conditions(&stats.corrupt_state_files()));
     conditions.extend(signing_conditions(&stats.zone_faults()));

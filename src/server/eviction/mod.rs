@@ -21,11 +21,12 @@ use self::report::report_event;
 use crate::alerts::{AlertInputs, restart_on_panic, unix_now};
 use crate::context::ServerContext;
 use crate::fleet::FleetHandle;
-use steerdns_core::observability::eviction::claim::{EvictionClaims, EvictionKey};
+use steerdns_core::observability::eviction::claim::{EvictionClaims, EvictionKey, FleetEvictions};
 use steerdns_core::observability::eviction::manager::{
     EvictionError, EvictionEvent, EvictionManager, EvictionStep,
 };
 use steerdns_core::observability::eviction::request::EvictionRequest;
+use steerdns_core::observability::eviction::rotation::RotationReport;
 use steerdns_io::notifier::{self, DeliveryError};
 use steerdns_io::state::{self, EVICTIONS_FILE};
 
@@ -86,11 +87,13 @@ async fn run_eviction(
             _ = shutdown.wait_for(|shutdown| *shutdown) => return,
         };
         let inputs = Arc::clone(&inputs_rx.borrow());
-        if inputs.eviction_hooks.is_empty() {
-            runner.evaluate(&inputs, finished);
+        let peers =
+            runner.fleet.get().map(|fleet| fleet.member().evictions(Instant::now())).unwrap_or_default();
+        if inputs.eviction_hooks.is_empty() && !peers.rotation_reports().any(RotationReport::has_queries) {
+            runner.evaluate(&inputs, &peers, finished);
         } else {
             // Assessing thousands of nodes must not delay the runtime's other tasks.
-            tokio::task::block_in_place(|| runner.evaluate(&inputs, finished));
+            tokio::task::block_in_place(|| runner.evaluate(&inputs, &peers, finished));
         }
     }
 }
@@ -119,17 +122,19 @@ impl EvictionRunner {
     /// Determines which evictions (hook calls that disconnect the clients of a drained or failed node) are
     /// due, and starts, retries or cancels them. `finished` is the result of a hook call that has just ended,
     /// if any, and is recorded first.
-    fn evaluate(&mut self, inputs: &AlertInputs, finished: Option<FinishedAttempt>) {
+    fn evaluate(&mut self, inputs: &AlertInputs, fleet: &FleetEvictions, finished: Option<FinishedAttempt>) {
         let snapshot = arc_swap::Guard::into_inner(self.context.snapshot_cell.load());
-        let fleet =
-            self.fleet.get().map(|fleet| fleet.member().evictions(Instant::now())).unwrap_or_default();
         let now = Instant::now();
         let mut events = Vec::new();
         if let Some(FinishedAttempt { key, claim_id, result }) = finished {
             events.extend(self.manager.finish_attempt(&key, claim_id, result, now));
         }
-        events.extend(self.manager.update(&snapshot, &inputs.eviction_hooks, &fleet, now));
+        events.extend(self.manager.update(&snapshot, &inputs.eviction_hooks, fleet, now));
         self.share_claims();
+        if let Some(fleet) = self.fleet.get() {
+            fleet.update(|member, time| member.publish_rotation_report(self.manager.rotation_report(), time));
+        }
+        self.context.stats.evictions().set_alert_conditions(self.manager.alert_conditions(now, unix_now()));
         for hook in &inputs.eviction_hooks {
             self.context.stats.evictions().register_hook(&hook.name);
         }

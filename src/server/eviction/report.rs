@@ -62,6 +62,7 @@ fn describe_event(EvictionEvent { request, step }: &EvictionEvent) -> (&'static 
         EvictionStep::Postponed(obstacle) => {
             let reason = match obstacle {
                 EvictionObstacle::NoAlternative => "some clients have no healthy alternative",
+                EvictionObstacle::ReturnedByPeer => "another nameserver still returns the node",
                 EvictionObstacle::Isolated => "this nameserver may be isolated from the network",
                 EvictionObstacle::RateLimited => "the hook has reached its `max_per_minute` limit",
             };

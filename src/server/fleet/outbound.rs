@@ -12,7 +12,7 @@ use steerdns_core::dns::wire::name::Name;
 use steerdns_core::fleet::commands::FleetCommand;
 use steerdns_core::fleet::local::LocalMember;
 use steerdns_core::fleet::local::outbound::CommandIssuer;
-use steerdns_core::health::overrides::OverrideChange;
+use steerdns_core::health::overrides::{OverrideChange, RuntimeOverride};
 use steerdns_core::observability::alert::git_sync::CommitPin;
 use steerdns_io::admin::error::AdminError;
 use steerdns_io::state::{self, FLEET_COMMANDS_FILE};
@@ -115,6 +115,14 @@ impl<'f> CommandGuard<'f> {
         let (fleet, subjects) =
             self.issue(who, reason, |member, issuer, time| member.issue_override(change, issuer, time)).await;
         if subjects.is_empty() { None } else { Some(fleet.report_propagation(&subjects).await) }
+    }
+
+    /// Gossips that an override has ended with its machine.
+    pub(crate) async fn clear_ended_override(self, ended: &RuntimeOverride) {
+        let issued = self.issue("steerdns", "the machine has left its inventory", |member, issuer, time| {
+            Vec::from_iter(member.clear_ended_override(ended, issuer, time))
+        });
+        issued.await;
     }
 
     /// Gossips the ACME challenges at `owners`, for members that record replication does not reach. Returns the

@@ -158,15 +158,17 @@ async fn refresh_once(
         if RefreshSettings::from_cluster(plan, cluster).as_ref() != Some(settings) {
             return None;
         }
-        fetched.and_then(|targets| {
+        fetched.and_then(|mut targets| {
             let list =
                 NodeList::from_entries(cluster, &targets.entries).map_err(|error| error.to_string())?;
+            targets.skipped.extend(list.skipped_entries().iter().map(ToString::to_string));
             Ok((list, targets.skipped))
         })
     };
     let (list, skipped) = match validated {
         Ok(validated) => validated,
         Err(reason) => {
+            context.requests.send(PublisherRequest::InventoryFailed(Arc::clone(key))).await;
             let message = format!("the inventory of cluster {key} is unusable: {reason}");
             return Some(InventoryFetchOutcome::Failed(sanitize_line(&message)));
         }

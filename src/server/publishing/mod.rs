@@ -267,6 +267,9 @@ impl PublishingTask {
             PublisherRequest::NodesListed(cluster, list) => {
                 self.publisher.handle_event(PublisherEvent::NodesListed(cluster, list), now)
             }
+            PublisherRequest::InventoryFailed(cluster) => {
+                self.publisher.handle_event(PublisherEvent::InventoryFailed(cluster), now)
+            }
             PublisherRequest::QuorumVotes(quorum) => {
                 self.publisher.handle_event(PublisherEvent::QuorumChanged(quorum), now)
             }
@@ -341,7 +344,11 @@ impl PublishingTask {
         if changes.failbacks_changed {
             failback::persist_failbacks(&self.context.state_writer, &self.context.state_dir, &self.publisher);
         }
-        if deferred.override_reply.is_some() || deferred.clock_stepped || !changes.overrides.is_empty() {
+        if deferred.override_reply.is_some()
+            || deferred.clock_stepped
+            || changes.overrides_bound
+            || !changes.overrides.is_empty()
+        {
             overrides::persist_overrides(
                 &self.context.state_writer,
                 &self.context.state_dir,

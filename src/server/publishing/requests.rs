@@ -61,6 +61,8 @@ pub(crate) enum PublisherRequest {
     PreviewOverride(OverrideChange, ReplySender<SimulatedOverride>),
     /// Apply this list of nodes from the inventory of the cluster with this key.
     NodesListed(Arc<str>, NodeList),
+    /// A fetch from the inventory of the cluster with this key failed.
+    InventoryFailed(Arc<str>),
     /// Apply these votes from the other nameservers.
     QuorumVotes(Arc<Quorum>),
     /// Apply these dynamic writes, which advance the journal to the given head. The reply is sent once they

@@ -1,10 +1,11 @@
-//! Counts evictions for `/metrics`.
+//! Counts evictions for `/metrics`, and holds their alert conditions.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::base::metrics::{Exposition, MetricKind};
+use steerdns_core::observability::alert::condition::AlertCondition;
 
 /// How an eviction ended on this nameserver.
 #[derive(Clone, Copy, Debug)]
@@ -20,22 +21,33 @@ pub(crate) enum EvictionOutcome {
 /// The label of each [`EvictionOutcome`], in the same order.
 const OUTCOME_LABELS: [&str; 3] = ["succeeded", "failed", "canceled"];
 
-/// The number of evictions by hook and outcome. Entries are never removed, so that a reload loses no counts;
-/// operators configure few hooks.
 #[derive(Debug, Default)]
-pub(crate) struct EvictionStats(Mutex<BTreeMap<Arc<str>, [u64; 3]>>);
+pub(crate) struct EvictionStats {
+    /// The number of evictions by hook and outcome. Entries are never removed, so that a reload loses no counts;
+    /// operators configure few hooks.
+    counts: Mutex<BTreeMap<Arc<str>, [u64; 3]>>,
+    conditions: Mutex<Vec<AlertCondition>>,
+}
 
 impl EvictionStats {
+    pub(crate) fn set_alert_conditions(&self, conditions: Vec<AlertCondition>) {
+        *lock_ignore_poison(&self.conditions) = conditions;
+    }
+
+    pub(crate) fn alert_conditions(&self) -> Vec<AlertCondition> {
+        lock_ignore_poison(&self.conditions).clone()
+    }
+
     /// Exports the counters of the eviction hook `hook` (which disconnects the clients of drained or failed
     /// nodes) even while they are zero, so that its first eviction shows as an increase.
     pub(crate) fn register_hook(&self, hook: &Arc<str>) {
-        lock_ignore_poison(&self.0).entry(Arc::clone(hook)).or_default();
+        lock_ignore_poison(&self.counts).entry(Arc::clone(hook)).or_default();
     }
 
     /// Counts one finished eviction (a call of `hook` to disconnect the clients of a drained or failed node)
     /// under its outcome.
     pub(crate) fn record(&self, hook: &Arc<str>, outcome: EvictionOutcome) {
-        lock_ignore_poison(&self.0).entry(Arc::clone(hook)).or_default()[outcome as usize] += 1;
+        lock_ignore_poison(&self.counts).entry(Arc::clone(hook)).or_default()[outcome as usize] += 1;
     }
 
     /// Writes the `steerdns_evictions_total` metric: how many evictions (hook calls that disconnect the
@@ -44,7 +56,7 @@ impl EvictionStats {
         let help = "Total number of evictions on this nameserver, by `hook` and `outcome`. `outcome` is \
                     `succeeded`, `failed` (all attempts failed) or `canceled` (the node is back in service).";
         let mut evictions = text.family("steerdns_evictions_total", MetricKind::Counter, help);
-        let by_hook = lock_ignore_poison(&self.0);
+        let by_hook = lock_ignore_poison(&self.counts);
         for (hook, counts) in by_hook.iter() {
             for (outcome, count) in OUTCOME_LABELS.into_iter().zip(counts) {
                 evictions.add_sample(&[("hook", &**hook), ("outcome", outcome)], *count);

@@ -2,13 +2,16 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use steerdns_core::authority::plan::Plan;
+use steerdns_core::authority::snapshot::Snapshot;
 use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::base::metrics::{Exposition, MetricKind};
 use steerdns_core::observability::alert::condition::AlertCondition;
-use steerdns_core::observability::alert::inventory::unusable_inventory_condition;
+use steerdns_core::observability::alert::inventory::{
+    add_retention_conditions, unusable_inventory_condition,
+};
 use steerdns_core::observability::status::InventoryStatus;
 use steerdns_core::topology::cluster::{Cluster, NodeOrigin};
 
@@ -76,14 +79,21 @@ impl InventoryStats {
     }
 
     /// Returns an alert condition for each cluster whose last fetch from its external inventory had a
-    /// problem.
-    pub(crate) fn alert_conditions(&self) -> Vec<AlertCondition> {
+    /// problem, or that has retained nodes for too long.
+    pub(crate) fn alert_conditions(
+        &self,
+        snapshot: &Snapshot,
+        now: Instant,
+        unix_time: Duration,
+    ) -> Vec<AlertCondition> {
         let records = lock_ignore_poison(&self.0);
         let conditions = records.iter().filter_map(|(cluster, record)| {
             let (message, since) = record.problem.as_ref()?;
             Some(unusable_inventory_condition(cluster, message, *since))
         });
-        conditions.collect()
+        let mut conditions: Vec<_> = conditions.collect();
+        add_retention_conditions(&mut conditions, snapshot, now, unix_time);
+        conditions
     }
 
     /// Returns the `/status` entry of each cluster that has an external inventory in the compiled

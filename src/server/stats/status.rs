@@ -332,13 +332,14 @@ fn override_status(live_override: &RuntimeOverride, plan: &Plan, now: Instant) -
             let matching = cluster
                 .nodes
                 .iter()
-                .filter(|node| live_override.target.matches_node(cluster, node) && predicate(node));
+                .filter(|node| live_override.matches_node(cluster, node) && predicate(node));
             matching.map(|node| format!("{}/{}", cluster.key, node.key)).collect()
         };
         plan.inventory.clusters.iter().flat_map(cluster_nodes).collect()
     };
     status::OverrideStatus {
         target: live_override.target.to_string(),
+        addresses: live_override.addresses.clone(),
         verdict: live_override.kind.keyword().into(),
         why: Arc::clone(&live_override.reason),
         who: Arc::clone(&live_override.operator),

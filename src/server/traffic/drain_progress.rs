@@ -4,9 +4,10 @@
 use std::time::{Duration, Instant};
 
 use crate::publishing::handle::ServerHandle;
+use crate::publishing::requests::PublisherRequest;
 use steerdns_config::text::duration::format_duration;
 use steerdns_core::authority::snapshot::Snapshot;
-use steerdns_core::health::overrides::RuntimeOverride;
+use steerdns_core::health::overrides::{ClearScope, OverrideChange, RuntimeOverride};
 use steerdns_core::observability::alert::message::humanize_rfc3339;
 use steerdns_core::observability::status::{DrainInputs, DrainProgress, OverrideStatus};
 use steerdns_io::clock::read_clocks;
@@ -21,6 +22,9 @@ pub(crate) async fn track_drains(handle: ServerHandle) {
     loop {
         tokio::time::sleep(UPDATE_INTERVAL).await;
         let snapshot = arc_swap::Guard::into_inner(handle.context.snapshot_cell.load());
+        for ended in &snapshot.inventories.ended_overrides {
+            handle.clear_ended_override(ended).await;
+        }
         if !snapshot.overrides.is_empty() {
             let handle = handle.clone();
             // This takes a while with thousands of services.
@@ -30,6 +34,19 @@ pub(crate) async fn track_drains(handle: ServerHandle) {
 }
 
 impl ServerHandle {
+    /// Clears an override that has ended with its machine in the whole fleet.
+    async fn clear_ended_override(&self, ended: &RuntimeOverride) {
+        let Some(fleet) = self.fleet.get() else { return };
+        let commands = fleet.lock_commands().await;
+        if !fleet.member().is_superseded(ended, read_clocks()) {
+            let scope = ClearScope::Fleet(ended.identity().start_unix_ms);
+            let change = OverrideChange::Clear(ended.target.clone(), scope);
+            // This only acknowledges the end, and fails only during shutdown or if the disk does.
+            let _ = self.context.requests.call(|reply| PublisherRequest::FleetOverride(change, reply)).await;
+            commands.clear_ended_override(ended).await;
+        }
+    }
+
     /// Adds to each operator override (such as a drain) in `statuses` its drain progress: whether, and for
     /// how long, clients can still reach its nodes. `statuses` must list the overrides of `snapshot` in
     /// order.

@@ -179,6 +179,7 @@ pub(crate) fn validate_request(
     let operator = if operator.is_empty() { "unknown" } else { &*operator };
     Ok(OverrideChange::Set(RuntimeOverride {
         target,
+        addresses: Vec::new(),
         kind,
         reason: (&*reason).into(),
         operator: operator.into(),
@@ -210,9 +211,8 @@ pub(crate) fn prepare_change(
         OverrideChange::Set(entry) => {
             let target = resolve_selector(&entry.target, inventory)
                 .map_err(|error| AdminError::not_found(error.to_string()))?;
-            let (count, entry) =
-                (target.count_matching_nodes(inventory), RuntimeOverride { target, ..entry });
-            let overrides = publisher.overrides();
+            let (count, overrides) = (target.count_matching_nodes(inventory), publisher.overrides());
+            let entry = overrides.bind_new_override(RuntimeOverride { target, ..entry }, inventory);
             let existing = overrides.active_overrides().chain(overrides.scheduled_overrides());
             let replaces = |other: &RuntimeOverride| other.identity() == entry.identity();
             let (others, total) = existing
@@ -276,10 +276,12 @@ pub(crate) fn prepare_change(
             }
             // Try the target as given first, because its nodes may have been removed from the configuration.
             let resolved = resolve_selector(&raw_target, inventory).ok();
-            let matched = [Some(&raw_target), resolved.as_ref()]
-                .into_iter()
-                .flatten()
-                .find(|target| existing.contains(target));
+            let bound = |selector: &NodeSelector| overrides.find_bound_target(selector, inventory);
+            let matched =
+                [Some(&raw_target), bound(&raw_target), resolved.as_ref(), resolved.as_ref().and_then(bound)]
+                    .into_iter()
+                    .flatten()
+                    .find(|target| existing.contains(target));
             let failbacks = failback::describe_failbacks(publisher, &raw_target, scope).join("\n");
             match matched {
                 Some(target) => {

@@ -64,6 +64,7 @@ fn url_source(address: SocketAddr) -> DiscoverySource {
     DiscoverySource::Url(DiscoveryEndpoint {
         url: format!("http://{address}/sin?key=hunter2"),
         headers,
+        token_file: None,
         roots: None,
     })
 }
@@ -304,15 +305,63 @@ fn invalid_target_is_reported_and_the_rest_of_the_list_applies() {
 }
 
 #[test]
-fn token_of_8_kib_is_sent() {
+fn token_of_8_kib_is_sent_and_reread_for_each_fetch() {
     let (fixture, nodes, endpoint) = (alerting_fixture(""), MockNodes::reserve(), ListServer::start());
     let token = "t".repeat(8192);
     endpoint.list(&node_addresses(1..=1));
     fixture.write_file("sin.token", &token);
     let source = format!("url = \"http://{}/sin\", token_file = \"../sin.token\"", endpoint.address);
     write_inventory_clusters(&fixture, &source, nodes.port);
-    wait_for_members(&fixture.start_warm_server(), [1, 0, 0]);
+    let server = fixture.start_warm_server();
+    wait_for_members(&server, [1, 0, 0]);
     assert!(endpoint.last_request().contains(&format!("Bearer {token}")));
+    fixture.write_file("sin.token", "rotated\n");
+    wait_until("the new token is sent", || endpoint.last_request().contains("Bearer rotated"));
+    assert_eq!(server.metric_sum("steerdns_reloads_total"), 0.0);
+}
+
+#[test]
+fn check_notes_that_a_file_name_is_not_a_pattern() {
+    let fixture = ServerFixture::new();
+    write_inventory_clusters(&fixture, "file = \"../lists/*.json\"", 80);
+    assert!(run_command(&fixture, &["check"]).contains("does not expand glob patterns"));
+}
+
+#[test]
+fn json_list_may_have_many_foreign_labels_but_not_many_groups() {
+    let directory = tempfile::tempdir().unwrap();
+    let read = |text: String| {
+        let path = directory.path().join("sin.json");
+        fs::write(&path, text).unwrap();
+        fetch(DiscoverySource::File(path), &[]).map(|entries| entries.len())
+    };
+    let filler = "{\"a\":0},".repeat(100_000);
+    let bad = r#"{"targets": ["192.0.2.2"], "labels": {"steerdns_node": []}}"#;
+    assert_eq!(
+        read(format!(r#"[{bad}, {{"targets": ["192.0.2.1"], "labels": {{"other": [{filler}0]}}}}]"#)),
+        Ok(1)
+    );
+    assert!(read(format!("[{filler}{{}}]")).unwrap_err().contains("more than 4096 targets"));
+}
+
+#[test]
+fn server_without_a_stored_list_is_not_ready_during_the_first_fetch() {
+    let (fixture, nodes) = (alerting_fixture(""), MockNodes::reserve());
+    nodes.boot(&node_addresses(1..=1));
+    let endpoint = TcpListener::bind("127.0.0.1:0").unwrap();
+    write_inventory_clusters(
+        &fixture,
+        &format!("url = \"http://{}/\"", endpoint.local_addr().unwrap()),
+        nodes.port,
+    );
+    let server = fixture.start_server();
+    let (mut stream, _) = endpoint.accept().unwrap();
+    wait_until("the first health checks are over", || fetch_status(&server)["warming"] == false);
+    assert_eq!(server.metric("steerdns_ready"), 0.0);
+    let body = target_groups(&node_addresses(1..=1));
+    write!(stream, "HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{body}", body.len()).unwrap();
+    wait_until("the server is ready", || server.metric("steerdns_ready") == 1.0);
+    assert_eq!(resolve_play(&server, SINGAPORE), ["127.0.1.1"]);
 }
 
 #[test]

@@ -274,7 +274,7 @@ impl ClusterNodeFlags {
     /// drill.
     fn from_pools(cluster: &Cluster, pools: &ClusterPools) -> ClusterNodeFlags {
         let is_absent = |state: &TargetState| {
-            state.is_starting || cluster.nodes[usize::from(state.target.node)].origin.is_departing()
+            state.is_starting || cluster.nodes[usize::from(state.target.node)].origin.is_delisted()
         };
         let is_drilled = |state: &TargetState| {
             state.local_verdict.current_cause().is_some_and(|cause| cause.layer == DRILL_LAYER)

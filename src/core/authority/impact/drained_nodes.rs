@@ -67,9 +67,9 @@ impl RotationState {
     /// Counts the addresses in `family` of those `nodes` of `cluster` that no override drains or forces down.
     fn count_in_service(&self, cluster: &Cluster, nodes: &BaselineNodes, family: IpFamily) -> usize {
         let in_service = nodes.iter().filter(|(key, stored)| {
-            // Overrides select nodes only by name.
+            // Overrides select configured nodes only by name.
             let node = Node::new(key, Vec::new());
-            let newest = self.overrides.iter().rfind(|runtime| runtime.target.matches_node(cluster, &node));
+            let newest = self.overrides.iter().rfind(|runtime| runtime.matches_node(cluster, &node));
             newest.map_or(!stored.is_withdrawn, |runtime| runtime.kind == OverrideKind::Up)
         });
         in_service.map(|(_, stored)| stored.addresses[family as usize]).sum()

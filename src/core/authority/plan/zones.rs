@@ -28,7 +28,7 @@ pub struct ServedZone {
     pub origin: Name,
     /// The serial in the zone's file.
     pub serial: u32,
-    /// The serial of a dynamic zone with generated serials, until its first version is built.
+    /// The serial of a zone with generated serials, until its first version is built.
     pub initial_serial: Option<u32>,
     /// The SOA record in the zone's file.
     pub soa: Option<Record>,

@@ -20,6 +20,8 @@ pub struct StateChanges {
     pub all_down: Vec<AllDownEvent>,
     /// Override changes.
     pub overrides: Vec<OverrideEvent>,
+    /// Whether existing overrides were bound to their machines, and so must be stored again.
+    pub overrides_bound: bool,
     /// Clusters that have recovered but wait for an operator, and clusters whose clients are now returning.
     pub failbacks: Vec<FailbackEvent>,
     /// Whether [`FailbackTracker::to_stored`](crate::health::failback::FailbackTracker::to_stored) has

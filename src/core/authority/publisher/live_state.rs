@@ -5,6 +5,7 @@
 //! `diff --live` can apply it to another version of the configuration.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -47,6 +48,9 @@ pub struct LiveState {
 pub struct LiveOverride {
     /// The node selector.
     pub target: String,
+    /// See [`RuntimeOverride::addresses`].
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub addresses: Vec<IpAddr>,
     /// `drain`, `down` or `up`.
     pub kind: String,
     /// The operator's name.
@@ -115,6 +119,7 @@ impl Publisher {
     pub fn export_live_state(&self, now: Instant) -> LiveState {
         let overrides = self.overrides.active_overrides().map(|entry| LiveOverride {
             target: entry.target.to_string(),
+            addresses: entry.addresses.clone(),
             kind: entry.kind.keyword().into(),
             who: Arc::clone(&entry.operator),
             why: Arc::clone(&entry.reason),
@@ -204,6 +209,7 @@ impl LiveOverride {
     fn to_runtime(&self, now: Instant) -> Option<RuntimeOverride> {
         Some(RuntimeOverride {
             target: NodeSelector::parse(&self.target).ok()?,
+            addresses: self.addresses.clone(),
             kind: OverrideKind::parse(&self.kind)?,
             reason: Arc::clone(&self.why),
             operator: Arc::clone(&self.who),

@@ -1,19 +1,27 @@
 //! Applies the lists of inventories to the active plan without a reload, and removes the nodes that have left
 //! them. The rules are in [`crate::topology::membership`].
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use super::Publisher;
 use super::changes::MembershipEvent;
 use crate::authority::plan::Plan;
+use crate::authority::snapshot::inventories::InventoryState;
+use crate::health::overrides::{OverrideChange, OverrideEvent, OverrideStage, RuntimeOverride};
 use crate::health::target::TargetId;
 use crate::health::verdict::Verdict;
 use crate::steering::choose::PoolStatus;
-use crate::topology::cluster::{ClusterId, OverrideKind};
+use crate::topology::cluster::{Cluster, ClusterId, OverrideKind};
 use crate::topology::membership::{AddressHealth, ClusterMembership, Memberships, NodeHealth};
 use crate::topology::node_list::{ListedNode, NodeList};
+
+/// How long a server without a stored list may be unready: enough for one fetch and one probe to time out.
+const FIRST_LIST_WAIT_MAX: Duration = Duration::from_secs(15);
+/// How long snapshots show that a removed node had failed. Evictions read them several times a second.
+const FAILURE_RETENTION: Duration = Duration::from_secs(60);
 
 /// The publisher's state of all inventories.
 #[derive(Debug, Default)]
@@ -23,6 +31,20 @@ pub(super) struct PublisherMemberships {
     /// When the drain of each node that left its list ends, by cluster key and node key. A restart starts these
     /// drains again.
     pub(super) drain_deadlines: BTreeMap<(Arc<str>, String), Instant>,
+    /// The clusters that had no stored list at startup and whose first fetch has not failed, and how long
+    /// readiness waits for them. `None` once the wait is over.
+    first_lists: Option<(BTreeSet<Arc<str>>, Instant)>,
+    /// See [`InventoryState`] for these three.
+    retained_since: BTreeMap<Arc<str>, Instant>,
+    failed_addresses: BTreeMap<IpAddr, Instant>,
+    ended_overrides: Vec<Arc<RuntimeOverride>>,
+}
+
+impl PublisherMemberships {
+    /// Discards the ended overrides that `change` clears or replaces, and returns whether there were any.
+    pub(super) fn acknowledge_change(&mut self, change: &OverrideChange) -> bool {
+        self.ended_overrides.extract_if(.., |ended| change.removes_override(ended.identity())).count() > 0
+    }
 }
 
 impl Publisher {
@@ -39,6 +61,59 @@ impl Publisher {
         cluster.discovery.is_some() && !self.memberships.clusters.contains_key(&*cluster.key)
     }
 
+    pub(super) fn inventory_state(&self) -> InventoryState {
+        InventoryState {
+            is_loading: self.memberships.first_lists.is_some(),
+            retained_since: self.memberships.retained_since.clone(),
+            failed_addresses: self.memberships.failed_addresses.clone(),
+            ended_overrides: self.memberships.ended_overrides.clone(),
+        }
+    }
+
+    pub(super) fn await_first_lists(&mut self, now: Instant) {
+        let inventory = &self.plan.inventory;
+        let awaited = inventory.ids().filter(|id| self.is_awaiting_first_list(*id));
+        let keys = awaited.map(|id| Arc::clone(&inventory.cluster(id).key)).collect();
+        self.memberships.first_lists = Some((keys, now + FIRST_LIST_WAIT_MAX));
+    }
+
+    /// A failing inventory is the same for all nameservers, so it must not keep them unready.
+    pub(super) fn stop_awaiting_list(&mut self, key: &str) {
+        if let Some((keys, _)) = &mut self.memberships.first_lists {
+            keys.remove(key);
+        }
+    }
+
+    /// Ends the wait for the first lists once they have arrived and their nodes have been probed.
+    pub(super) fn check_first_lists(&mut self, now: Instant) {
+        let Some((keys, deadline)) = &self.memberships.first_lists else { return };
+        let is_loading = keys.iter().filter_map(|key| self.plan.inventory.find_id(key)).any(|id| {
+            let mut targets = self.target_ranges[usize::from(id.0)].clone().map(TargetId);
+            let is_unprobed = |target: TargetId| {
+                self.health.status(target).is_awaiting_first_result()
+                    && self.health.target_verdict(target).verdict == Verdict::Unknown
+            };
+            self.is_awaiting_first_list(id) || targets.any(is_unprobed)
+        });
+        if !is_loading || now >= *deadline {
+            (self.memberships.first_lists, self.needs_publish) = (None, true);
+        }
+    }
+
+    /// Binds the overrides that an earlier release stored or sent, which only name their node.
+    pub(super) fn bind_overrides(&mut self) {
+        let bound = self.overrides.bind_to_machines(&self.plan.inventory);
+        self.changes.overrides_bound |= bound > 0;
+        self.needs_publish |= bound > 0;
+    }
+
+    pub(super) fn end_overrides_of_removed_machines(&mut self, now: Instant) {
+        for runtime in self.overrides.end_with_machines(&self.plan.inventory, now) {
+            self.memberships.ended_overrides.extend(runtime.stamp.is_some().then(|| Arc::clone(&runtime)));
+            self.changes.overrides.push(OverrideEvent { runtime, stage: OverrideStage::Cleared });
+        }
+    }
+
     /// Updates the nodes of the cluster named `key` to a `list` that was just fetched from its external
     /// inventory. Does nothing if that cluster has no `inventory` setting, because a reload may have removed
     /// it since the list was fetched.
@@ -49,6 +124,9 @@ impl Publisher {
         }
         let before = self.memberships.clusters.get(&**key).cloned();
         let (mut after, id) = (before.clone().unwrap_or_default(), self.plan.inventory.find_id(key));
+        if let Some(id) = id {
+            self.overrides.follow_list(self.plan.inventory.cluster(id), list, now);
+        }
         let health = id.map(|id| self.address_health(id)).unwrap_or_default();
         after.apply_list(list, &health);
         if let Some(id) = id {
@@ -60,6 +138,7 @@ impl Publisher {
         self.changes.memberships.push(describe_change(key, &before.unwrap_or_default(), &after));
         self.memberships.clusters.insert(key.to_string(), after);
         self.sync_inventory_nodes(now);
+        self.bind_overrides();
     }
 
     /// Advances the lifecycle of the nodes that their cluster's inventory no longer lists. Call this after
@@ -67,22 +146,23 @@ impl Publisher {
     pub(super) fn advance_departed_nodes(&mut self, now: Instant) {
         let plan = Arc::clone(&self.plan);
         let previous_deadlines = std::mem::take(&mut self.memberships.drain_deadlines);
+        let previous_retentions = std::mem::take(&mut self.memberships.retained_since);
+        self.memberships.failed_addresses.retain(|_, removed_at| now < *removed_at + FAILURE_RETENTION);
         let mut is_changed = false;
         for id in plan.inventory.ids() {
             let cluster = plan.inventory.cluster(id);
             let Some(discovery) = &cluster.discovery else { continue };
             let before = self.memberships.clusters.get(&*cluster.key);
-            let Some(before) = before.filter(|membership| membership.departing_count() > 0) else {
+            let Some(before) = before.filter(|membership| membership.delisted().next().is_some()) else {
                 continue;
             };
             let (mut after, health) = (before.clone(), self.address_health(id));
             self.apply_health(id, &mut after, &health);
             let is_failing_open = self.is_failing_open(id);
-            let is_outage = is_failing_open || !after.has_enough_nodes(cluster, &health);
-            after
-                .retained
-                .retain(|node| !self.is_gone(id, node) || is_failing_open && self.is_wanted(id, node));
-            after.failed.retain(|node| is_outage && self.is_wanted(id, node));
+            after.remove_stopped_nodes(cluster, &health, is_failing_open, |node| {
+                self.is_gone(id, node) && !(is_failing_open && self.is_wanted(id, node))
+            });
+            after.failed.retain(|node| self.is_wanted(id, node));
             after.draining.retain(|node| !self.is_gone(id, node));
             after.draining.retain(|node| {
                 let key = (Arc::clone(&cluster.key), node.key.clone());
@@ -92,8 +172,16 @@ impl Publisher {
                 }
                 deadline > now
             });
+            if !after.retained.is_empty() {
+                let since = previous_retentions.get(&cluster.key).copied().unwrap_or(now);
+                self.memberships.retained_since.insert(Arc::clone(&cluster.key), since);
+            }
             if after != *before {
-                let removed = before.departing_count() - after.departing_count();
+                let removed = before.delisted().filter(|node| after.delisted().all(|kept| kept != *node));
+                let failed = removed.filter(|node| health.is_failing(node));
+                let addresses = failed.flat_map(|node| node.addresses.keys());
+                self.memberships.failed_addresses.extend(addresses.map(|ip| (*ip, now)));
+                let removed = before.delisted().count() - after.delisted().count();
                 let event = MembershipEvent { removed, ..describe_change(&cluster.key, before, &after) };
                 self.changes.memberships.push(event);
                 self.memberships.clusters.insert(cluster.key.to_string(), after);
@@ -120,8 +208,11 @@ impl Publisher {
         for target in self.target_ranges[usize::from(id.0)].clone().map(TargetId) {
             let member = self.health.target_verdict(target);
             let result = match member.verdict {
-                Verdict::Up | Verdict::Suspect { .. } => NodeHealth::Working,
-                Verdict::Down if !member.is_drilled => NodeHealth::Failing,
+                Verdict::Up => NodeHealth::Working,
+                Verdict::Suspect { .. } => NodeHealth::Suspect,
+                Verdict::Down if !member.is_drilled && !self.health.is_starting(target) => {
+                    NodeHealth::Failing
+                }
                 Verdict::Down | Verdict::Unknown => NodeHealth::Unknown,
             };
             health.record(self.health.target(target).spec.key.address, result);
@@ -147,9 +238,8 @@ impl Publisher {
     /// Returns whether `departed` is still a node of cluster `id`, and no operator has taken it out of rotation.
     fn is_wanted(&self, id: ClusterId, departed: &ListedNode) -> bool {
         let cluster = self.plan.inventory.cluster(id);
-        let node = cluster.nodes.iter().find(|node| node.origin.is_departing() && *node.key == *departed.key);
-        node.is_some_and(|node| {
-            let effective = self.overrides.effective_override(cluster, node);
+        find_delisted_node(cluster, departed).is_some_and(|index| {
+            let effective = self.overrides.effective_override(cluster, &cluster.nodes[index]);
             effective.is_none_or(|effective| effective.kind == OverrideKind::Up)
         })
     }
@@ -161,7 +251,7 @@ impl Publisher {
         self.memberships.clusters.retain(|key, membership: &mut ClusterMembership| {
             let is_used = has_inventory(plan, key);
             if !is_used {
-                let removed = membership.listed.len() + membership.departing_count();
+                let removed = membership.listed.len() + membership.delisted().count();
                 events.push(MembershipEvent::for_removal(key, removed));
             }
             is_used
@@ -192,9 +282,7 @@ impl Publisher {
     /// server suspects a fault in its own network.
     fn is_gone(&self, id: ClusterId, departed: &ListedNode) -> bool {
         let cluster = self.plan.inventory.cluster(id);
-        let position =
-            cluster.nodes.iter().position(|node| node.origin.is_departing() && *node.key == *departed.key);
-        let Some(index) = position else { return true };
+        let Some(index) = find_delisted_node(cluster, departed) else { return true };
         let targets = self.target_ranges[usize::from(id.0)].clone().map(TargetId);
         let targets: Vec<TargetId> =
             targets.filter(|target| usize::from(self.health.target(*target).node) == index).collect();
@@ -214,6 +302,11 @@ impl Publisher {
             && self.isolated_since.is_none();
         targets.is_empty() || is_down
     }
+}
+
+/// Returns the index of `departed` among the nodes of `cluster`, unless the cluster's limits exclude it.
+fn find_delisted_node(cluster: &Cluster, departed: &ListedNode) -> Option<usize> {
+    cluster.nodes.iter().position(|node| node.origin.is_delisted() && *node.key == *departed.key)
 }
 
 /// Returns whether the compiled configuration `plan` has a cluster named `key` that gets its nodes from an

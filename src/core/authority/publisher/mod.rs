@@ -87,6 +87,8 @@ pub enum PublisherEvent {
     DynamicUpdate(Vec<Arc<RrsetWrite>>, u64),
     /// The inventory of the cluster with this key returned a valid list of nodes.
     NodesListed(Arc<str>, NodeList),
+    /// A fetch from the inventory of the cluster with this key failed.
+    InventoryFailed(Arc<str>),
     /// Whether the server may be missing records that other fleet members have.
     CatchingUp(bool),
     /// Other fleet members voted, joined or left.
@@ -199,6 +201,7 @@ impl Publisher {
         let mut publisher = Publisher::with_dynamic_zones(plan, Arc::new(dynamic), saved, now);
         publisher.memberships.clusters = memberships;
         publisher.prune_memberships();
+        publisher.await_first_lists(now);
         publisher
     }
 
@@ -255,6 +258,7 @@ impl Publisher {
     /// server restarted.
     pub fn restore_overrides(&mut self, saved: Vec<OverrideEntry>, now: Instant) {
         self.overrides.restore(saved, now);
+        self.bind_overrides();
         self.dirty = self.plan.inventory.ids().collect();
     }
 
@@ -279,6 +283,7 @@ impl Publisher {
             PublisherEvent::AcmeChanged(steps) => self.apply_acme_changes(&steps, now),
             PublisherEvent::DynamicUpdate(writes, head) => self.apply_dynamic_writes(&writes, head, now),
             PublisherEvent::NodesListed(cluster, list) => self.apply_node_list(&cluster, &list, now),
+            PublisherEvent::InventoryFailed(cluster) => self.stop_awaiting_list(&cluster),
             PublisherEvent::CatchingUp(is_catching_up) => self.set_catching_up(is_catching_up),
             PublisherEvent::QuorumChanged(quorum) => self.apply_quorum(quorum, now),
             PublisherEvent::Reranked(plan, reranking) => self.apply_reranking(&plan, reranking),
@@ -301,6 +306,7 @@ impl Publisher {
             self.activate_plan(plan, health, now);
         }
         self.check_warmup(now);
+        self.check_first_lists(now);
         self.run_timers(now);
         if !self.needs_publish {
             return (None, std::mem::take(&mut self.changes));
@@ -345,6 +351,7 @@ impl Publisher {
             overrides,
             scheduled,
             expired,
+            inventories: self.inventory_state(),
             signing: Arc::clone(&self.signing),
         };
         (Some(snapshot), changes)
@@ -451,7 +458,9 @@ impl Publisher {
             self.release_failback(target, now);
         }
         let before = self.changes.overrides.len();
-        self.overrides.apply_change(change, &mut self.changes.overrides);
+        self.needs_publish |= self.memberships.acknowledge_change(&change);
+        self.overrides
+            .apply_change(change.bind_to_machine(&self.plan.inventory), &mut self.changes.overrides);
         self.invalidate_overridden_clusters(before);
     }
 
@@ -473,6 +482,7 @@ impl Publisher {
         }
         let before = self.changes.overrides.len();
         self.overrides.advance_time(now, &mut self.changes.overrides);
+        self.end_overrides_of_removed_machines(now);
         self.invalidate_overridden_clusters(before);
         let due: Vec<_> =
             self.next_steps.iter().filter(|(_, due_time)| **due_time <= now).map(|(id, _)| *id).collect();
@@ -488,7 +498,7 @@ impl Publisher {
     fn invalidate_overridden_clusters(&mut self, first_index: usize) {
         for event in &self.changes.overrides[first_index..] {
             let is_affected =
-                |id: &ClusterId| event.runtime.target.matches_cluster(self.plan.inventory.cluster(*id));
+                |id: &ClusterId| event.runtime.matches_cluster(self.plan.inventory.cluster(*id));
             self.dirty.extend(self.plan.inventory.ids().filter(is_affected));
             self.needs_publish = true;
         }

@@ -16,7 +16,7 @@ use crate::health::state_table::HealthTable;
 use crate::health::target::{ProbeTarget, TargetId};
 use crate::health::verdict::Verdict;
 use crate::steering::choose::PoolStatus;
-use crate::topology::cluster::ClusterId;
+use crate::topology::cluster::{Cluster, ClusterId};
 
 impl Publisher {
     /// Creates a publisher (the owner of the mutable serving state) for simulating failures. Every probed
@@ -120,6 +120,7 @@ impl Publisher {
     pub fn simulate_override_change(&self, change: &OverrideChange, now: Instant) -> Snapshot {
         let inventory = &self.plan.inventory;
         let (mut overrides, mut failbacks) = (self.overrides.clone(), self.failbacks.clone());
+        let change = &change.clone().bind_to_machine(inventory);
         overrides.apply_change(change.clone(), &mut Vec::new());
         if let OverrideChange::Clear(target, ClearScope::All) = change {
             for cluster in self.releasable_clusters(target).into_iter().map(|id| inventory.cluster(id)) {
@@ -128,7 +129,11 @@ impl Publisher {
             }
         }
         let mut touched = self.dirty.clone();
-        touched.extend(inventory.ids().filter(|id| change.target().matches_cluster(inventory.cluster(*id))));
+        // An override that is bound to a renamed machine applies although its target matches no node.
+        let is_touched = |cluster: &Cluster| {
+            change.target().matches_cluster(cluster) || change.target().single_node_in(cluster).is_some()
+        };
+        touched.extend(inventory.ids().filter(|id| is_touched(inventory.cluster(*id))));
         self.simulate_snapshot(&self.health, &overrides, &failbacks, touched, now)
     }
 
@@ -202,6 +207,7 @@ impl Publisher {
             name_group_cache: Arc::default(),
             scheduled: Vec::new(),
             expired: Vec::new(),
+            inventories: Default::default(),
             signing: Arc::clone(&self.signing),
         }
     }

@@ -9,7 +9,7 @@ use crate::authority::snapshot::{ClusterPools, PoolSnapshot, Snapshot};
 use crate::health::quality::ReportedLoad;
 use crate::steering::balance::input::{UTILIZATION_MAX, UtilizationReport};
 use crate::steering::slots::SLOTS;
-use crate::topology::cluster::{Cluster, IpFamily};
+use crate::topology::cluster::{Cluster, IpFamily, Node};
 
 /// A cluster's capacity, and the available fraction of it.
 pub(super) struct ClusterAvailability {
@@ -97,8 +97,9 @@ impl CapacityTracker {
         } else if let Some(capacity) = &mut nominal_capacity {
             // The balancer requires a positive capacity, so a cluster that has not started counts as one
             // node.
-            let count: f64 = if started > 0.0 { nodes.iter().map(|node| node.started).sum() } else { 1.0 };
-            *capacity = *capacity * count / nodes.len().max(1) as f64;
+            let count =
+                if started > 0.0 { cluster.sum_by_machine(|index| nodes[index].started) } else { 1.0 };
+            *capacity = *capacity * count / cluster.sum_by_machine(|_| 1.0).max(1.0);
         }
         ClusterAvailability {
             nodes: nodes.iter().map(|node| node.available).collect(),
@@ -137,11 +138,15 @@ fn compute_node_availability(
             }
         }
     }
-    let to_fractions = |[available, started, total]: [f64; 3]| match total > 0.0 {
+    let to_fractions = |([available, started, total], node): ([f64; 3], &Node)| match total > 0.0 {
         true => NodeAvailability { available: available / total, started: started / total },
+        // The machine may serve with its other address, so an unused one is not lost capacity.
+        false if !kinds.is_empty() && cluster.unpaired_family(node).is_some() => {
+            NodeAvailability { available: 0.0, started: 0.0 }
+        }
         false => NodeAvailability { available: 0.0, started: 1.0 },
     };
-    sums.into_iter().map(to_fractions).collect()
+    sums.into_iter().zip(&cluster.nodes).map(to_fractions).collect()
 }
 
 /// Aggregates node load reports into one report per cluster, weighted by node weight. Uses the newest report

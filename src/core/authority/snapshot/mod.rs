@@ -1,5 +1,6 @@
 //! The Snapshot: a Plan combined with the health status at one instant.
 
+pub mod inventories;
 mod name_classifier;
 pub mod name_groups;
 mod outage;
@@ -11,6 +12,7 @@ use std::time::Instant;
 
 use arc_swap::ArcSwap;
 
+use self::inventories::InventoryState;
 use self::name_groups::NameGroupCache;
 use self::outage::OutageContext;
 use crate::authority::dynamic::DynamicZones;
@@ -220,6 +222,8 @@ pub struct Snapshot {
     pub scheduled: Vec<Arc<RuntimeOverride>>,
     /// Overrides that expired recently.
     pub expired: Vec<Arc<RuntimeOverride>>,
+    /// The state of the inventories.
+    pub inventories: InventoryState,
     /// The DNSSEC keys and signatures for responses.
     pub signing: Arc<SigningState>,
 }

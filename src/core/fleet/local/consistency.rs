@@ -111,7 +111,7 @@ fn verdicts_digest(snapshot: &Snapshot) -> u64 {
     };
     let is_shared = |state: &&TargetState| {
         let cluster = snapshot.plan.inventory.cluster(state.target.cluster);
-        !cluster.nodes[usize::from(state.target.node)].origin.is_departing()
+        !cluster.nodes[usize::from(state.target.node)].origin.is_delisted()
     };
     let targets = snapshot.pools.iter().flat_map(|pools| &pools.targets);
     let letters: Vec<u8> = targets.filter(is_shared).map(letter).collect();

@@ -8,8 +8,9 @@ use std::time::Instant;
 use super::{LocalMember, to_json};
 use crate::base::time::ClockReading;
 use crate::fleet::gossip_entry::GossipPriority;
-use crate::fleet::member_state::EVICTIONS_KEY;
+use crate::fleet::member_state::{EVICTIONS_KEY, ROTATION_KEY};
 use crate::observability::eviction::claim::{EvictionClaims, FleetEvictions, PeerEvictions};
+use crate::observability::eviction::rotation::RotationReport;
 
 /// The maximum number of claims that a server publishes, so that they fit into one gossip value. Older ones
 /// are omitted; the peers that were running at the time have recorded them.
@@ -22,12 +23,18 @@ impl LocalMember {
             server: Arc::clone(name),
             is_reachable: self.is_reachable(name, peer, now),
             claims: Arc::clone(&peer.state.evictions),
+            rotation: peer.rotation_report(),
         });
         FleetEvictions {
             turn_delay: self.turn_delay(),
             is_discovering: self.is_discovering(now),
             peers: peers.collect(),
         }
+    }
+
+    /// Publishes this server's queries and answers about the nodes that the fleet is about to evict.
+    pub fn publish_rotation_report(&mut self, report: &RotationReport, time: ClockReading) {
+        self.publish_if_changed(ROTATION_KEY, &to_json(report), GossipPriority::Immediate, time);
     }
 
     /// Publishes the newest of `claims`.

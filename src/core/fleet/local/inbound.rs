@@ -120,6 +120,7 @@ impl LocalMember {
             Ok(CommandEffect::Override(match OverrideKind::parse(verdict) {
                 Some(kind) => OverrideChange::Set(RuntimeOverride {
                     target,
+                    addresses: envelope.command.machine_addresses().to_vec(),
                     kind,
                     reason: (&*envelope.why).into(),
                     operator: (&*envelope.who).into(),
@@ -135,10 +136,10 @@ impl LocalMember {
             }))
         };
         match &envelope.command {
-            FleetCommand::Override { target, verdict, until_ms } => {
+            FleetCommand::Override { target, verdict, until_ms, .. } => {
                 change(target, verdict, None, until_ms.map(|until_ms| time.instant + remaining(until_ms)))
             }
-            FleetCommand::Scheduled { target, verdict, from_ms, until_ms } => {
+            FleetCommand::Scheduled { target, verdict, from_ms, until_ms, .. } => {
                 // Use this server's clock: it may be adjusted before the start time, and will be right when it
                 // matters.
                 let start = ScheduledStart::new(*from_ms, time.unix_time, time.instant);

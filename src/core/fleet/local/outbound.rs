@@ -39,6 +39,7 @@ pub(super) fn has_command(peer: &FleetMember, signed: &SignedCommand) -> bool {
 /// Returns the command that sets `runtime` on other members.
 pub(super) fn override_command(runtime: &RuntimeOverride, time: ClockReading) -> FleetCommand {
     let (target, verdict) = (runtime.target.to_string(), runtime.kind.keyword().into());
+    let addresses = runtime.addresses.clone();
     let end_ms = |from: Instant, from_ms: u64| {
         runtime
             .until
@@ -47,11 +48,17 @@ pub(super) fn override_command(runtime: &RuntimeOverride, time: ClockReading) ->
     match runtime.scheduled_start {
         Some(start) => FleetCommand::Scheduled {
             target,
+            addresses,
             verdict,
             from_ms: start.unix_ms,
             until_ms: end_ms(start.instant, start.unix_ms),
         },
-        None => FleetCommand::Override { target, verdict, until_ms: end_ms(time.instant, time.unix_ms()) },
+        None => FleetCommand::Override {
+            target,
+            addresses,
+            verdict,
+            until_ms: end_ms(time.instant, time.unix_ms()),
+        },
     }
 }
 
@@ -167,6 +174,27 @@ impl LocalMember {
         pending.map(|(name, _)| Arc::clone(name)).collect()
     }
 
+    /// Returns whether a later command has replaced or cleared `runtime`.
+    pub fn is_superseded(&self, runtime: &RuntimeOverride, time: ClockReading) -> bool {
+        let stored = self.commands.command_for(&override_command(runtime, time).subject());
+        stored
+            .zip(runtime.stamp.as_ref())
+            .is_some_and(|(stored, stamp)| stored.envelope.rank() > (stamp.clock, &*stamp.author))
+    }
+
+    /// Clears an override that has ended with its machine, for the members that missed the machine's departure.
+    /// Returns the command's subject, or `None` if the override is local.
+    pub fn clear_ended_override(
+        &mut self,
+        ended: &RuntimeOverride,
+        issuer: CommandIssuer<'_>,
+        time: ClockReading,
+    ) -> Option<String> {
+        let command = FleetCommand::clear_override(ended.target.to_string(), ended.identity().start_unix_ms);
+        // The lowest clock that outranks the override, so that a new override of the same name wins.
+        Some(self.issue_at(command, ended.stamp.as_ref()?.clock + 1, issuer, time))
+    }
+
     /// Returns a line for the operator that says which members have the latest commands for `subjects`.
     pub fn describe_propagation(&self, subjects: &[String], now: Instant) -> String {
         let lagging = self.lagging_peers(subjects, now);
@@ -244,20 +272,17 @@ impl LocalMember {
 
     /// Returns one command for the immediate override of `target`, and one for each scheduled override.
     fn clear_commands(&self, target: &str, now_ms: u64) -> Vec<FleetCommand> {
-        let clear = || "clear".to_owned();
         let scheduled = self.commands.commands().filter_map(|signed| match &signed.envelope.command {
-            FleetCommand::Scheduled { target: scheduled_target, verdict, from_ms, until_ms }
+            FleetCommand::Scheduled { target: scheduled_target, verdict, from_ms, until_ms, .. }
                 if scheduled_target == target
                     && verdict != "clear"
                     && until_ms.is_none_or(|until| until > now_ms) =>
             {
-                let (target, verdict, from_ms) = (scheduled_target.clone(), clear(), *from_ms);
-                Some(FleetCommand::Scheduled { target, verdict, from_ms, until_ms: None })
+                Some(FleetCommand::clear_override(target.into(), Some(*from_ms)))
             }
             _ => None,
         });
-        let immediate =
-            FleetCommand::Override { target: target.to_owned(), verdict: clear(), until_ms: None };
+        let immediate = FleetCommand::clear_override(target.into(), None);
         [immediate].into_iter().chain(scheduled).collect()
     }
 }

@@ -45,7 +45,7 @@ impl OverrideChange {
 
     /// Returns whether this request to set or clear an operator override replaces or removes the existing
     /// override with `identity`.
-    pub(super) fn removes_override(&self, identity: OverrideIdentity<'_>) -> bool {
+    pub(crate) fn removes_override(&self, identity: OverrideIdentity<'_>) -> bool {
         match self {
             OverrideChange::Set(runtime) => runtime.identity() == identity,
             OverrideChange::Clear(target, scope) => identity.target == target && scope.includes(identity),

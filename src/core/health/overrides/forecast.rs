@@ -46,7 +46,7 @@ impl OverrideStore {
     /// Of simultaneous transitions, lists the one most likely to remove a node from rotation.
     pub(crate) fn upcoming_transitions(&self, cluster: &Cluster) -> Vec<(Instant, OverrideTransition)> {
         let mut transitions = Vec::new();
-        for entry in self.current.iter().filter(|entry| entry.runtime.target.matches_cluster(cluster)) {
+        for entry in self.current.iter().filter(|entry| entry.runtime.matches_cluster(cluster)) {
             let runtime = &entry.runtime;
             if !entry.has_started() {
                 transitions.push((runtime.start_time(), OverrideTransition::Start(runtime.kind)));

@@ -24,7 +24,7 @@ pub enum OverrideStage {
     Expiring,
     /// The override has expired.
     Expired,
-    /// An operator cleared the override, or replaced it with one for the same target.
+    /// An operator cleared the override or replaced it with one for the same target, or its machine is gone.
     Cleared,
 }
 

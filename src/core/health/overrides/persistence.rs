@@ -164,7 +164,17 @@ mod tests {
         until: Option<Instant>,
     ) -> RuntimeOverride {
         let (target, reason, operator) = (NodeSelector::parse(target).unwrap(), "disk".into(), "ana".into());
-        RuntimeOverride { target, kind, reason, operator, since, scheduled_start: None, until, stamp: None }
+        RuntimeOverride {
+            target,
+            addresses: Vec::new(),
+            kind,
+            reason,
+            operator,
+            since,
+            scheduled_start: None,
+            until,
+            stamp: None,
+        }
     }
 
     fn set_override(

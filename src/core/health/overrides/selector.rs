@@ -101,6 +101,12 @@ impl NodeSelector {
         cluster.nodes.get(usize::from(target.node)).is_some_and(|node| self.matches_node(cluster, node))
     }
 
+    /// Returns the node's name if the selector names exactly one node, without wildcards, and in `cluster`.
+    pub(crate) fn single_node_in(&self, cluster: &Cluster) -> Option<&str> {
+        let NodeSelector::Nodes { cluster: key, node } = self else { return None };
+        (key.eq_ignore_ascii_case(&cluster.key) && !node.contains('*')).then_some(&**node)
+    }
+
     /// Returns whether the selector always matches all nodes of a cluster or none, as `cluster` and
     /// `region:name` do, unlike `cluster/node` or an IP address.
     pub fn selects_entire_clusters(&self) -> bool {

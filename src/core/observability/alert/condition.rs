@@ -83,8 +83,10 @@ pub enum AlertKind {
     MeasurementsTooOld,
     /// A GeoIP database, geofeed or RTT table has become unusable. Its last good contents stay in use.
     SourceUnusable,
-    /// A cluster's inventory is unreachable, or its list of nodes is oversized or invalid.
+    /// A cluster's inventory is unreachable, or its list of nodes is oversized or invalid, or has long had no working node.
     InventoryUnusable,
+    /// An eviction hook failed, so a node that is out of rotation may still have clients.
+    EvictionFailed,
     /// The state directory cannot be written: a restart would lose changes.
     StateUnwritten,
     /// A parent zone has DS records for a signed zone, but none matches its keys, so validators reject every
@@ -151,7 +153,7 @@ pub enum AlertKind {
 
 impl AlertKind {
     /// All kinds except [`AlertKind::Test`].
-    pub const ALL: [AlertKind; 52] = [
+    pub const ALL: [AlertKind; 53] = [
         AlertKind::AllDown,
         AlertKind::NamesDown,
         AlertKind::VantageInDoubt,
@@ -176,6 +178,7 @@ impl AlertKind {
         AlertKind::MeasurementsTooOld,
         AlertKind::SourceUnusable,
         AlertKind::InventoryUnusable,
+        AlertKind::EvictionFailed,
         AlertKind::StateUnwritten,
         AlertKind::ZoneUntrusted,
         AlertKind::KeysUnusable,
@@ -233,6 +236,7 @@ impl AlertKind {
             AlertKind::MeasurementsTooOld => "MeasurementsTooOld",
             AlertKind::SourceUnusable => "SourceUnusable",
             AlertKind::InventoryUnusable => "InventoryUnusable",
+            AlertKind::EvictionFailed => "EvictionFailed",
             AlertKind::StateUnwritten => "StateUnwritten",
             AlertKind::ZoneUntrusted => "ZoneUntrusted",
             AlertKind::KeysUnusable => "KeysUnusable",
@@ -291,6 +295,7 @@ impl AlertKind {
             | AlertKind::MeasurementsTooOld
             | AlertKind::SourceUnusable
             | AlertKind::InventoryUnusable
+            | AlertKind::EvictionFailed
             | AlertKind::StateUnwritten
             | AlertKind::KeysUnusable
             | AlertKind::NameserverAlone
@@ -350,6 +355,7 @@ impl AlertKind {
                 | AlertKind::RepositoryUnreached
                 | AlertKind::SourceUnusable
                 | AlertKind::InventoryUnusable
+                | AlertKind::EvictionFailed
                 | AlertKind::StateUnwritten
                 | AlertKind::KeysUnusable
                 | AlertKind::NameserverAlone

@@ -137,8 +137,9 @@ pub fn evaluate_health(
                 ..node_condition(kind, pool, &member, &analyzer)
             })
         };
-        let members =
-            pool.members().filter(|member| !member.is_withdrawn() && !member.node.origin.is_scaled_in());
+        let members = pool
+            .members()
+            .filter(|member| !member.is_withdrawn() && !member.node.origin.is_expected_to_stop());
         nodes.push(cache.get_or_derive(snapshot, pool, || members.filter_map(describe_node).collect()));
     }
     let failed_pools = pools.iter().filter(|pool| pool.status == PoolStatus::Down).map(PoolEvaluation::key);
@@ -307,7 +308,7 @@ fn detect_cluster_outage(
     match pool.status {
         PoolStatus::Up | PoolStatus::Unknown | PoolStatus::Withdrawn => None,
         // The cluster's inventory has scaled it to zero.
-        _ if pool.members().all(|member| member.node.origin.is_scaled_in()) => None,
+        _ if pool.members().all(|member| member.node.origin.is_expected_to_stop()) => None,
         // An operator drained the whole cluster on purpose.
         PoolStatus::Drained if pool.members().all(|member| member.is_withdrawn()) => None,
         PoolStatus::Down | PoolStatus::Drained => Some(ClusterOutage {

@@ -368,6 +368,7 @@ impl<'s> ViewerImpactAnalyzer<'s> {
                     ViewerImpact::Unaffected
                 }
             }
+            AlertKind::EvictionFailed => ViewerImpact::MaybeErrors,
             AlertKind::FleetDiffers => ViewerImpact::InconsistentAnswers,
             AlertKind::UpdatesRejected | AlertKind::WildcardMasked => ViewerImpact::MaybeUnanswered,
             AlertKind::NodeDown => self.node_down_impact(label(AlertLabel::Cluster), label(AlertLabel::Node)),

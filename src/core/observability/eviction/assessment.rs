@@ -3,6 +3,7 @@
 
 use std::cell::OnceCell;
 use std::collections::{BTreeSet, HashMap};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,7 +18,8 @@ use crate::health::quorum::VoteStatus;
 use crate::health::verdict::{DRILL_LAYER, Verdict};
 use crate::observability::alert::condition::sanitize_line;
 use crate::steering::choose::PoolStatus;
-use crate::topology::cluster::{Cluster, ClusterId, IpFamily, NodeOrigin, OverrideKind};
+use crate::topology::cluster::{Cluster, ClusterId, IpFamily, NodeOrigin, OverrideKind, key_for_address};
+use crate::topology::membership::DRAIN_REASON;
 
 /// The state of one node for one hook.
 #[derive(Clone, Debug)]
@@ -26,10 +28,15 @@ pub(super) struct EvictionAssessment {
     pub(super) ttl: Duration,
     /// Whether the hook applies to the node.
     pub(super) eligibility: EvictionEligibility,
-    /// How much longer peers may return the node, because they fetch its inventory at other times.
+    /// How much longer peers that send no [report](super::rotation) may return the node, because they fetch its
+    /// inventory at other times.
     pub(super) peer_lag: Duration,
-    /// Whether a health check counts clients on the node.
-    pub(super) has_clients: bool,
+    /// The number of clients that a health check counts on the node, if it is eligible.
+    pub(super) clients: Option<u32>,
+    pub(super) addresses: Vec<IpAddr>,
+    /// Whether the node comes from an inventory and has been up. It is then tracked by its addresses, because
+    /// another machine may take over its name.
+    pub(super) is_discovered: bool,
     /// Whether the node has been removed from its cluster after it left the inventory.
     pub(super) is_removed: bool,
 }
@@ -41,8 +48,18 @@ impl EvictionAssessment {
             ttl,
             eligibility,
             peer_lag: Duration::ZERO,
-            has_clients: false,
+            clients: None,
+            addresses: Vec::new(),
+            is_discovered: false,
             is_removed: false,
+        }
+    }
+
+    /// Returns the eviction that the node is eligible for, if any.
+    pub(super) fn request(&self) -> Option<&Arc<EvictionRequest>> {
+        match &self.eligibility {
+            EvictionEligibility::Eligible(request, _) => Some(request),
+            EvictionEligibility::InService | EvictionEligibility::Exempt => None,
         }
     }
 }
@@ -82,62 +99,82 @@ struct EquivalentRoutes<'p> {
 /// One cluster, with the services that use it and that a hook selects.
 struct EvictionScope<'s> {
     snapshot: &'s Snapshot,
-    hook: &'s Arc<EvictionHook>,
     id: ClusterId,
     cluster: &'s Cluster,
     routes: Vec<&'s EquivalentRoutes<'s>>,
+    /// The longest cache time of the services.
+    ttl: Duration,
     /// Computed for the first eligible node, because most clusters have none.
     alternative: OnceCell<ClientAlternative>,
 }
 
 /// Determines, for every node that `hook` selects, whether the hook should disconnect the node's clients.
-/// Hosts outside the operator's clusters (external targets) and nodes registered by dynamic updates are never
-/// selected. The evictions in `earlier` stay eligible if an inventory has removed their node.
+/// `removed` has the last assessments of the machines that an inventory has removed, which may still have clients.
 pub(super) fn assess_nodes(
     snapshot: &Snapshot,
     hook: &Arc<EvictionHook>,
-    earlier: &[Arc<EvictionRequest>],
+    removed: &[(&EvictionKey, &EvictionAssessment)],
 ) -> Vec<(EvictionKey, EvictionAssessment)> {
-    let (plan, filter) = (&*snapshot.plan, &hook.filter);
-    let all_routes = group_routes(plan, &filter.services);
+    let all_routes = group_routes(&snapshot.plan, &hook.filter.services);
+    let clusters = &hook.filter.clusters;
+    let mut assessments = Vec::new();
+    for scope in build_scopes(snapshot, &all_routes, |key| clusters.is_empty() || clusters.contains(key)) {
+        for (index, node) in scope.cluster.nodes.iter().enumerate() {
+            let mut assessment = EvictionAssessment::new(scope.ttl, scope.assess(hook, index));
+            assessment.addresses = scope.addresses(index);
+            assessment.is_discovered = node.origin.is_discovered() && !scope.is_starting(index);
+            if assessment.request().is_some() {
+                assessment.clients = scope.count_clients(index);
+                if node.origin == NodeOrigin::Draining {
+                    assessment.peer_lag = scope.fetch_interval();
+                }
+            }
+            assessments.push((scope.key(hook, index), assessment));
+        }
+        let own = removed.iter().filter(|(key, _)| key.hook == hook.name && key.cluster == scope.cluster.key);
+        assessments.extend(own.filter_map(|(key, last)| scope.assess_removed(hook, key, last)));
+    }
+    assessments
+}
+
+/// Returns the addresses in `clusters` that responses may contain for any of `services`, or for any service if
+/// that is empty.
+pub(super) fn find_returned_addresses(
+    snapshot: &Snapshot,
+    services: &[Name],
+    clusters: &BTreeSet<&str>,
+) -> BTreeSet<(Arc<str>, IpAddr)> {
+    let all_routes = group_routes(&snapshot.plan, services);
+    let mut returned = BTreeSet::new();
+    for scope in build_scopes(snapshot, &all_routes, |key| clusters.contains(&**key)) {
+        for node in (0..scope.cluster.nodes.len()).filter(|node| scope.may_be_returned(*node)) {
+            returned.extend(scope.addresses(node).into_iter().map(|ip| (Arc::clone(&scope.cluster.key), ip)));
+        }
+    }
+    returned
+}
+
+/// Returns the selected clusters that `all_routes` use, except external targets and clusters of dynamic nodes.
+fn build_scopes<'s>(
+    snapshot: &'s Snapshot,
+    all_routes: &'s [EquivalentRoutes<'s>],
+    is_selected: impl Fn(&Arc<str>) -> bool,
+) -> Vec<EvictionScope<'s>> {
+    let plan = &*snapshot.plan;
     let mut routes_by_cluster = vec![Vec::new(); plan.inventory.clusters.len()];
-    for routes in &all_routes {
+    for routes in all_routes {
         let candidates = plan.maps[usize::from(routes.route.map)].candidates.iter().copied();
         for id in candidates.chain(routes.route.all_down.fallback_cluster()) {
             routes_by_cluster[usize::from(id.0)].push(routes);
         }
     }
-    let mut assessments = Vec::new();
-    for ((cluster, routes), id) in plan.inventory.clusters.iter().zip(routes_by_cluster).zip(0u16..) {
-        let is_selected = filter.clusters.is_empty() || filter.clusters.contains(&cluster.key);
-        if !is_selected || cluster.target.is_some() || cluster.writer.is_some() {
-            continue;
-        }
-        let Some(ttl) = routes.iter().map(|routes| routes.ttl).max() else { continue };
-        let scope = EvictionScope {
-            snapshot,
-            hook,
-            id: ClusterId(id),
-            cluster,
-            routes,
-            alternative: OnceCell::new(),
-        };
-        for node in 0..cluster.nodes.len() {
-            let mut assessment = EvictionAssessment::new(ttl, scope.assess(node));
-            if matches!(assessment.eligibility, EvictionEligibility::Eligible(..)) {
-                (assessment.peer_lag, assessment.has_clients) =
-                    (scope.peer_lag(node), scope.has_clients(node));
-            }
-            assessments.push((scope.key(node), assessment));
-        }
-        for request in earlier.iter().filter(|request| scope.is_removed(request)) {
-            let eligibility = EvictionEligibility::Eligible(Arc::clone(request), scope.alternative());
-            let assessment =
-                EvictionAssessment { is_removed: true, ..EvictionAssessment::new(ttl, eligibility) };
-            assessments.push((request.key.clone(), assessment));
-        }
-    }
-    assessments
+    let scopes = plan.inventory.ids().zip(routes_by_cluster).filter_map(|(id, routes)| {
+        let cluster = plan.inventory.cluster(id);
+        let ttl = routes.iter().map(|routes| routes.ttl).max()?;
+        (is_selected(&cluster.key) && cluster.target.is_none() && cluster.writer.is_none())
+            .then(|| EvictionScope { snapshot, id, cluster, routes, ttl, alternative: OnceCell::new() })
+    });
+    scopes.collect()
 }
 
 /// Groups the routes (each one service in one address family) that choose the same cluster for every client.
@@ -208,9 +245,9 @@ fn alternative_for_list(
 impl EvictionScope<'_> {
     /// Returns the hook, cluster and node names that identify the eviction (disconnection of clients) for the
     /// cluster's node with index `node`.
-    fn key(&self, node: usize) -> EvictionKey {
+    fn key(&self, hook: &EvictionHook, node: usize) -> EvictionKey {
         EvictionKey {
-            hook: Arc::clone(&self.hook.name),
+            hook: Arc::clone(&hook.name),
             cluster: Arc::clone(&self.cluster.key),
             node: Arc::clone(&self.cluster.nodes[node].key),
         }
@@ -224,7 +261,7 @@ impl EvictionScope<'_> {
 
     /// Determines whether the eviction hook should disconnect the clients of the cluster's node with index
     /// `node`. The node must be out of DNS responses for a cause that the hook is configured for.
-    fn assess(&self, node: usize) -> EvictionEligibility {
+    fn assess(&self, hook: &Arc<EvictionHook>, node: usize) -> EvictionEligibility {
         let node_override = self.pools().overrides.get(node).and_then(Option::as_ref);
         let is_healthy = || {
             let mut targets = self.routes.iter().flat_map(|routes| self.targets(node, routes.route));
@@ -249,50 +286,91 @@ impl EvictionScope<'_> {
         });
         let by_failure = self.describe_failure(node).map(|reason| (EvictionCause::Down, reason));
         let mut causes = by_override.into_iter().chain(by_failure);
-        let Some((cause, reason)) = causes.find(|(cause, _)| self.hook.filter.causes.contains(cause)) else {
+        let Some((cause, reason)) = causes.find(|(cause, _)| hook.filter.causes.contains(cause)) else {
             return EvictionEligibility::Exempt;
         };
+        self.build_eligibility(hook, self.key(hook, node), self.addresses(node), cause, &reason)
+    }
+
+    /// Assesses a machine that this cluster's inventory has removed. It may have left rotation only now.
+    fn assess_removed(
+        &self,
+        hook: &Arc<EvictionHook>,
+        key: &EvictionKey,
+        last: &EvictionAssessment,
+    ) -> Option<(EvictionKey, EvictionAssessment)> {
+        let failed = &self.snapshot.inventories.failed_addresses;
+        let (cause, reason, peer_lag) = match last.request() {
+            Some(request) => (request.cause, &*request.reason, last.peer_lag),
+            None if last.addresses.iter().any(|ip| failed.contains_key(ip)) => {
+                (EvictionCause::Down, "failed its health checks and left the inventory", Duration::ZERO)
+            }
+            None => (EvictionCause::Drain, DRAIN_REASON, self.fetch_interval()),
+        };
+        if self.cluster.discovery.is_none() || !hook.filter.causes.contains(&cause) {
+            return None;
+        }
+        let mut key = key.clone();
+        // A hook that finds the node by its name must not reach the replacement.
+        if self.cluster.nodes.iter().any(|node| node.key == key.node) {
+            key.node = key_for_address(*last.addresses.first()?).into();
+        }
+        let eligibility = self.build_eligibility(hook, key.clone(), last.addresses.clone(), cause, reason);
+        let assessment = EvictionAssessment {
+            ttl: self.ttl,
+            eligibility,
+            peer_lag,
+            clients: None,
+            is_removed: true,
+            ..last.clone()
+        };
+        Some((key, assessment))
+    }
+
+    fn build_eligibility(
+        &self,
+        hook: &Arc<EvictionHook>,
+        key: EvictionKey,
+        addresses: Vec<IpAddr>,
+        cause: EvictionCause,
+        reason: &str,
+    ) -> EvictionEligibility {
         let names: BTreeSet<&Name> =
             self.routes.iter().flat_map(|routes| routes.names.iter().copied()).collect();
         let services = names.into_iter().take(MAX_LISTED_SERVICES);
         let request = EvictionRequest {
-            key: self.key(node),
-            hook: Arc::clone(self.hook),
-            addresses: self.cluster.nodes[node].addresses.iter().map(|address| address.ip).collect(),
+            key,
+            hook: Arc::clone(hook),
+            addresses,
             cause,
-            reason: sanitize_line(&reason),
+            reason: sanitize_line(reason),
             services: services.map(|name| name.to_string().trim_end_matches('.').to_owned()).collect(),
         };
         EvictionEligibility::Eligible(Arc::new(request), self.alternative())
+    }
+
+    fn addresses(&self, node: usize) -> Vec<IpAddr> {
+        self.cluster.nodes[node].addresses.iter().map(|address| address.ip).collect()
     }
 
     fn alternative(&self) -> ClientAlternative {
         *self.alternative.get_or_init(|| self.worst_alternative())
     }
 
-    fn peer_lag(&self, node: usize) -> Duration {
-        let is_delisted = self.cluster.nodes[node].origin == NodeOrigin::Draining;
-        let discovery =
-            self.cluster.discovery.as_ref().filter(|_| is_delisted && !self.snapshot.quorum.name.is_empty());
-        discovery.map_or(Duration::ZERO, |discovery| discovery.interval)
+    fn fetch_interval(&self) -> Duration {
+        self.cluster.discovery.as_ref().map_or(Duration::ZERO, |discovery| discovery.interval)
     }
 
-    fn has_clients(&self, node: usize) -> bool {
-        let mut states = self.pools().targets.iter().filter(|state| usize::from(state.target.node) == node);
-        states.any(|state| state.self_report.clients.is_some_and(|clients| clients > 0))
+    fn count_clients(&self, node: usize) -> Option<u32> {
+        let states = self.pools().targets.iter().filter(|state| usize::from(state.target.node) == node);
+        states.filter_map(|state| state.self_report.clients).max()
     }
 
-    /// Returns whether `request` is for this hook and a node that this cluster's inventory has removed. If
-    /// another node has taken over an address, its clients must not be disconnected.
-    fn is_removed(&self, request: &EvictionRequest) -> bool {
-        let all_nodes = self.snapshot.plan.inventory.clusters.iter().flat_map(|cluster| &cluster.nodes);
-        self.cluster.discovery.is_some()
-            && request.key.cluster == self.cluster.key
-            && request.hook == *self.hook
-            && self.cluster.nodes.iter().all(|node| node.key != request.key.node)
-            && all_nodes
-                .flat_map(|node| &node.addresses)
-                .all(|address| !request.addresses.contains(&address.ip))
+    /// Returns whether the node is in rotation, or may be served because some clients have nothing better.
+    fn may_be_returned(&self, node: usize) -> bool {
+        let node_override = self.pools().overrides.get(node).and_then(Option::as_ref);
+        let is_forced_down = node_override.is_some_and(|active| active.kind == OverrideKind::Down);
+        self.is_in_rotation(node) || !is_forced_down && self.alternative() != ClientAlternative::Healthy
     }
 
     /// Returns whether the cluster's node with index `node` was discovered from an external inventory and has

@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::rotation::RotationReport;
+
 /// Identifies the evictions of one node by one hook, across reloads and nameservers.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct EvictionKey {
@@ -50,6 +52,8 @@ pub struct PeerEvictions {
     pub is_reachable: bool,
     /// The claims that it last published.
     pub claims: Arc<EvictionClaims>,
+    /// Its current report, or `None` if it runs an older release.
+    pub rotation: Option<Arc<RotationReport>>,
 }
 
 /// The state of the fleet that evictions depend on. The default describes a standalone nameserver.
@@ -64,6 +68,11 @@ pub struct FleetEvictions {
 }
 
 impl FleetEvictions {
+    /// Iterates over the reports of the reachable nameservers.
+    pub fn rotation_reports(&self) -> impl Iterator<Item = &RotationReport> {
+        self.peers.iter().filter(|peer| peer.is_reachable).filter_map(|peer| peer.rotation.as_deref())
+    }
+
     /// Iterates over the other nameservers that have started to evict (disconnect) the clients of the node in
     /// `key`, each with its claim: the ID and progress of that eviction.
     pub(super) fn claims_on<'f>(

@@ -4,7 +4,8 @@
 //! per hook in the whole fleet, or more while a health check still counts clients on the node. Nameservers take
 //! turns, as they do for notifications: each starts an eviction only if no other has claimed it by its turn.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, HashSet, VecDeque};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -12,7 +13,11 @@ use super::assessment::{ClientAlternative, EvictionAssessment, EvictionEligibili
 use super::claim::{EvictionClaim, EvictionClaims, EvictionKey, EvictionProgress, FleetEvictions};
 use super::hook::EvictionHook;
 use super::request::EvictionRequest;
+use super::rotation::{RotationReport, RotationReporter};
 use crate::authority::snapshot::Snapshot;
+use crate::observability::alert::condition::{
+    AlertCondition, AlertKey, AlertKind, AlertLabel, sanitize_line,
+};
 use crate::observability::alert::isolation::may_be_isolated;
 
 /// The delay before each retry. A nameserver therefore makes at most four attempts per eviction.
@@ -70,6 +75,8 @@ pub enum EvictionObstacle {
     Isolated,
     /// The hook has reached its `max_per_minute`.
     RateLimited,
+    /// Another nameserver still returns the node.
+    ReturnedByPeer,
 }
 
 /// Why an attempt failed.
@@ -98,6 +105,7 @@ pub struct EvictionManager {
     updated_at: Option<Instant>,
     /// Until when the snapshot and the peers' claims may date from before a stall.
     stale_until: Option<Instant>,
+    rotation: RotationReporter,
 }
 
 /// One node, as one hook tracks it.
@@ -106,6 +114,8 @@ struct EvictionSubject {
     assessment: EvictionAssessment,
     /// Until when resolvers may return the node from their caches, as of the latest assessment.
     cached_until: Instant,
+    /// The same for the responses of the reachable peers that report on the node.
+    peers_cached_until: Instant,
     /// The IDs of the peers' claims at the time when the node left rotation. This identifies the claims of
     /// earlier episodes without comparing clocks.
     stale_ids: Vec<u64>,
@@ -115,6 +125,8 @@ struct EvictionSubject {
     repeat_at: Option<Instant>,
     /// When tracking ends, if an inventory has removed the node.
     expires_at: Option<Instant>,
+    /// The last error, and since when evictions have failed in this episode.
+    failure: Option<(String, Instant)>,
 }
 
 /// The state of an episode.
@@ -190,8 +202,17 @@ impl EvictionManager {
             events.extend(subject.episode.take_if(|_| is_expired).and_then(EvictionEpisode::cancel));
             !is_expired
         });
+        self.update_rotation_report(snapshot, fleet);
+        let has_silent_peers = fleet.rotation_reports().count() < fleet.peers.len();
         for (key, subject) in &mut self.nodes {
+            subject.adopt_peer_success(key, fleet);
             subject.repeat_if_occupied(now);
+            let is_returned_by_peer = subject
+                .possible_eviction()
+                .is_some_and(|request| fleet.rotation_reports().any(|report| !report.has_withdrawn(request)));
+            if is_returned_by_peer {
+                subject.peers_cached_until = subject.peers_cached_until.max(now + subject.assessment.ttl);
+            }
             let Some(EvictionEpisode::Pending(pending)) = &mut subject.episode else { continue };
             let starts = self.recent_starts.entry(Arc::clone(&key.hook)).or_default();
             let request = Arc::clone(&pending.request);
@@ -199,12 +220,13 @@ impl EvictionManager {
             let step = match (pending.phase, peer_claim) {
                 (EvictionPhase::Running(_), _) => None,
                 (_, Some((server, claim))) if claim.progress == EvictionProgress::Done => {
-                    subject.episode = Some(EvictionEpisode::Finished(claim));
+                    (subject.episode, subject.failure) = (Some(EvictionEpisode::Finished(claim)), None);
                     Some(EvictionStep::Skipped(server))
                 }
                 (_, peer_claim) => {
-                    let is_due = now
-                        >= subject.cached_until + subject.assessment.peer_lag + request.hook.delay
+                    let peer_lag =
+                        if has_silent_peers { subject.assessment.peer_lag } else { Duration::ZERO };
+                    let is_due = now >= subject.cached_until + peer_lag + request.hook.delay
                         && peer_claim.is_none()
                         && !is_stale;
                     let is_rate_limited = starts.len() >= request.hook.max_per_minute
@@ -214,6 +236,10 @@ impl EvictionManager {
                         EvictionEligibility::Eligible(_, ClientAlternative::Healthy) => {
                             if !is_due {
                                 pending.block(None)
+                            } else if now < subject.peers_cached_until + request.hook.delay
+                                || is_returned_by_peer
+                            {
+                                pending.block(is_returned_by_peer.then_some(EvictionObstacle::ReturnedByPeer))
                             } else if self.is_isolated {
                                 pending.block(Some(EvictionObstacle::Isolated))
                             } else if is_rate_limited {
@@ -259,6 +285,10 @@ impl EvictionManager {
                 (EvictionProgress::Failed, EvictionStep::Failed(message))
             }
         };
+        let failing_since = subject.failure.take().map_or(now, |(_, since)| since);
+        if let EvictionStep::Failed(message) = &step {
+            subject.failure = Some((message.clone(), failing_since));
+        }
         subject.episode = Some(EvictionEpisode::Finished(EvictionClaim { id, progress }));
         Some(EvictionEvent { request, step })
     }
@@ -281,6 +311,63 @@ impl EvictionManager {
         current.chain(self.restored.clone()).collect()
     }
 
+    /// Returns the report to share with the other nameservers.
+    pub fn rotation_report(&self) -> &RotationReport {
+        &self.rotation.report
+    }
+
+    /// Returns an alert condition for each cluster with a node that may still have clients because its eviction
+    /// failed. A node that its inventory has removed is expected to be unreachable, and does not count. `now` and
+    /// `unix_time` must be the same moment.
+    pub fn alert_conditions(&self, now: Instant, unix_time: Duration) -> Vec<AlertCondition> {
+        let mut by_cluster: BTreeMap<&Arc<str>, Vec<_>> = BTreeMap::new();
+        for (key, EvictionSubject { failure, assessment, .. }) in &self.nodes {
+            if let Some((error, since)) = failure
+                && !assessment.is_removed
+                && assessment.clients != Some(0)
+            {
+                by_cluster.entry(&key.cluster).or_default().push((*since, key, error));
+            }
+        }
+        let conditions = by_cluster.into_values().filter_map(|failures| {
+            let (since, EvictionKey { hook, cluster, node }, error) = *failures.iter().min()?;
+            let others = if failures.len() > 1 {
+                format!(" (and {} more)", failures.len() - 1)
+            } else {
+                String::new()
+            };
+            Some(AlertCondition {
+                identity: AlertKey {
+                    kind: AlertKind::EvictionFailed,
+                    labels: vec![(AlertLabel::Cluster, Arc::clone(cluster))],
+                },
+                summary: sanitize_line(&format!(
+                    "hook {hook} failed to evict the clients of {cluster}/{node}{others}: {error}"
+                )),
+                since: unix_time.saturating_sub(now.saturating_duration_since(since)),
+                place: None,
+                is_inhibited: false,
+            })
+        });
+        conditions.collect()
+    }
+
+    fn update_rotation_report(&mut self, snapshot: &Arc<Snapshot>, fleet: &FleetEvictions) {
+        if fleet.peers.is_empty() {
+            return;
+        }
+        let is_pending =
+            |subject: &&EvictionSubject| matches!(subject.episode, Some(EvictionEpisode::Pending(_)));
+        // A finished eviction may have to be repeated.
+        let finished = self.nodes.values().filter(|subject| !is_pending(subject));
+        let subjects = self.nodes.values().filter(is_pending).chain(finished);
+        self.rotation.update(
+            snapshot,
+            subjects.filter_map(EvictionSubject::possible_eviction),
+            fleet.rotation_reports(),
+        );
+    }
+
     /// Reevaluates which nodes must have their clients evicted (disconnected) after node health in `snapshot`
     /// or the `hooks` (the HTTP requests or programs that disconnect clients) have changed. Schedules new
     /// evictions, cancels obsolete ones, and appends the cancellations to `events`. `fleet` holds the other
@@ -295,13 +382,32 @@ impl EvictionManager {
     ) {
         let (mut previous, mut restored) =
             (std::mem::take(&mut self.nodes), std::mem::take(&mut self.restored));
-        let earlier: Vec<_> = previous.values().filter_map(EvictionSubject::request).cloned().collect();
-        for (key, assessment) in hooks.iter().flat_map(|hook| assess_nodes(snapshot, hook, &earlier)) {
-            let mut subject = previous.remove(&key).unwrap_or_else(|| {
+        let mut machine_keys = BTreeMap::new();
+        for (key, subject) in previous.iter().filter(|(_, subject)| subject.assessment.is_discovered) {
+            let addresses = subject.assessment.addresses.iter();
+            machine_keys
+                .extend(addresses.map(|ip| ((key.hook.clone(), key.cluster.clone(), *ip), key.clone())));
+        }
+        let removed = find_removed_machines(snapshot, &previous);
+        let assessments: Vec<_> =
+            hooks.iter().flat_map(|hook| assess_nodes(snapshot, hook, &removed)).collect();
+        for (key, assessment) in assessments {
+            let find_key = |ip: &IpAddr| machine_keys.get(&(key.hook.clone(), key.cluster.clone(), *ip));
+            let is_tracked_by_name =
+                previous.get(&key).is_some_and(|subject| !subject.assessment.is_discovered);
+            let last_key =
+                assessment.addresses.iter().find_map(find_key).or(is_tracked_by_name.then_some(&key));
+            let mut subject = last_key.and_then(|last_key| previous.remove(last_key)).unwrap_or_else(|| {
                 // An eviction that a restart interrupted starts again.
                 let claim = restored.remove(&key).filter(|claim| claim.progress != EvictionProgress::Running);
                 EvictionSubject::new(assessment.ttl, claim, now)
             });
+            if let Some(EvictionEpisode::Pending(pending)) = &mut subject.episode
+                && last_key != Some(&key)
+            {
+                // The result of a running attempt would arrive under the old name.
+                pending.block(None);
+            }
             let peer_ids = || fleet.claims_on(&key).map(|(_, claim)| claim.id).collect();
             events.extend(subject.apply_assessment(assessment, peer_ids, now));
             self.nodes.insert(key, subject);
@@ -310,6 +416,23 @@ impl EvictionManager {
         self.is_isolated = !hooks.is_empty() && may_be_isolated(snapshot);
         self.assessed = Some((Arc::clone(snapshot), hooks.to_vec()));
     }
+}
+
+/// Returns the last assessments of the inventory nodes that no longer exist. If another node has taken over an
+/// address, its clients must not be disconnected.
+fn find_removed_machines<'s>(
+    snapshot: &Snapshot,
+    subjects: &'s BTreeMap<EvictionKey, EvictionSubject>,
+) -> Vec<(&'s EvictionKey, &'s EvictionAssessment)> {
+    let assessments = subjects.iter().map(|(key, subject)| (key, &subject.assessment));
+    let mut machines: Vec<_> = assessments.filter(|(_, assessment)| assessment.is_discovered).collect();
+    if !machines.is_empty() {
+        let nodes = snapshot.plan.inventory.clusters.iter().flat_map(|cluster| &cluster.nodes);
+        let used: HashSet<IpAddr> =
+            nodes.flat_map(|node| &node.addresses).map(|address| address.ip).collect();
+        machines.retain(|(_, assessment)| !assessment.addresses.iter().any(|ip| used.contains(ip)));
+    }
+    machines
 }
 
 impl EvictionSubject {
@@ -322,18 +445,36 @@ impl EvictionSubject {
         EvictionSubject {
             assessment: EvictionAssessment::new(ttl, EvictionEligibility::Exempt),
             cached_until: now + ttl,
+            peers_cached_until: now,
             stale_ids: Vec::new(),
             episode: claim.map(EvictionEpisode::Finished),
             repeat_at: None,
             expires_at: None,
+            failure: claim
+                .filter(|claim| claim.progress == EvictionProgress::Failed)
+                .map(|_| ("all attempts failed before the nameserver restarted".to_owned(), now)),
         }
     }
 
-    /// Returns the eviction that the node is eligible for, if any.
-    fn request(&self) -> Option<&Arc<EvictionRequest>> {
+    /// Returns the eviction that the node is eligible for, if its clients have a healthy alternative.
+    fn possible_eviction(&self) -> Option<&EvictionRequest> {
         match &self.assessment.eligibility {
-            EvictionEligibility::Eligible(request, _) => Some(request),
-            EvictionEligibility::InService | EvictionEligibility::Exempt => None,
+            EvictionEligibility::Eligible(request, ClientAlternative::Healthy) => Some(request),
+            _ => None,
+        }
+    }
+
+    /// Replaces this nameserver's failed eviction with a peer's successful one.
+    fn adopt_peer_success(&mut self, key: &EvictionKey, fleet: &FleetEvictions) {
+        if let Some(EvictionEpisode::Finished(own)) = &mut self.episode
+            && own.progress == EvictionProgress::Failed
+            && let Some((_, claim)) = fleet.claims_on(key).find(|(peer, claim)| {
+                peer.is_reachable
+                    && claim.progress == EvictionProgress::Done
+                    && !self.stale_ids.contains(&claim.id)
+            })
+        {
+            (*own, self.failure) = (claim, None);
         }
     }
 
@@ -344,8 +485,8 @@ impl EvictionSubject {
             return;
         };
         if now >= *self.repeat_at.get_or_insert(now + REPEAT_INTERVAL)
-            && self.assessment.has_clients
-            && let Some(request) = self.request()
+            && self.assessment.clients.is_some_and(|clients| clients > 0)
+            && let Some(request) = self.assessment.request()
         {
             self.episode = Some(EvictionEpisode::new(request));
             self.repeat_at = None;
@@ -368,15 +509,16 @@ impl EvictionSubject {
             // Responses may have contained the node until now, with the TTL from before any reload.
             self.cached_until = self.cached_until.max(now + last.ttl);
         }
-        // The lag of peers counts from the delisting, even if the node is removed in the meantime.
-        if self.assessment.is_removed {
-            self.assessment.peer_lag = last.peer_lag;
-        }
-        let delay = self.request().map(|request| request.hook.delay).filter(|_| self.assessment.is_removed);
+        let delay = self
+            .assessment
+            .request()
+            .map(|request| request.hook.delay)
+            .filter(|_| self.assessment.is_removed);
         let expiry =
             |delay| self.cached_until.max(now) + self.assessment.peer_lag + delay + REMOVED_NODE_GRACE;
         self.expires_at = delay.map(|delay| self.expires_at.unwrap_or_else(|| expiry(delay)));
         if matches!(self.assessment.eligibility, EvictionEligibility::InService) {
+            self.failure = None;
             return self.episode.take()?.cancel();
         }
         if matches!(last.eligibility, EvictionEligibility::InService) {

@@ -6,7 +6,7 @@
 //!
 //! ```text
 //! Snapshot, hooks --assessment--> state of each node --> EvictionManager --> attempts, and events to report
-//! claims of the other nameservers ------------------------/           \--> claims --> fleet, state file
+//! claims and rotation reports of the other nameservers ---/           \--> claims, rotation report, alerts
 //! ```
 
 mod assessment;
@@ -14,3 +14,4 @@ pub mod claim;
 pub mod hook;
 pub mod manager;
 pub mod request;
+pub mod rotation;

@@ -8,6 +8,8 @@ use crate::observability::alert::message::humanize_rfc3339;
 
 /// The maximum number of nodes or nameservers that a description names.
 const MAX_LISTED_NAMES: usize = 3;
+const UNPAIRED_ADDRESSES: &str =
+    "the inventory does not pair the IPv4 and IPv6 addresses of dual-stack machines";
 
 /// What remains before the nodes of a `drain` or `down` override can be stopped.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -21,8 +23,12 @@ pub struct DrainProgress {
     pub caches_expire: String,
     /// The seconds until `caches_expire`, rounded up; 0 once it has passed.
     pub caches_expire_in_s: u64,
-    /// The nodes that are still in rotation, as `cluster/node`: as a last resort, or because of a newer `up`.
+    /// The nodes that are still in rotation, as `cluster/node`: as a last resort, because of a newer `up`,
+    /// or because they may be the other address of a node in `unpaired`.
     pub in_rotation: Vec<String>,
+    /// The nodes that may be one address of a dual-stack machine, whose other address is another node.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unpaired: Vec<String>,
     /// The other nameservers of the fleet that have not confirmed the override.
     pub pending_servers: Vec<Arc<str>>,
     /// How many clients are connected to the nodes. `None` if no health check has read a count.
@@ -78,6 +84,11 @@ impl DrainProgress {
         {
             parts.push("confirming that no clients remain".to_owned());
         }
+        if self.in_rotation.is_empty() && !self.unpaired.is_empty() {
+            parts.push(format!(
+                "{UNPAIRED_ADDRESSES}, so check that both drained addresses belong to one machine"
+            ));
+        }
         parts.join("; ")
     }
 
@@ -85,7 +96,12 @@ impl DrainProgress {
     /// at least one.
     pub fn describe_rotation(&self) -> String {
         let verb = if self.in_rotation.len() == 1 { "is" } else { "are" };
-        format!("{} {verb} still in rotation", format_names(&self.in_rotation))
+        let rotation = format!("{} {verb} still in rotation", format_names(&self.in_rotation));
+        if self.unpaired.is_empty() {
+            return rotation;
+        }
+        let unpaired = format_names(&self.unpaired);
+        format!("{rotation}; {UNPAIRED_ADDRESSES}, so also drain the other address of {unpaired}")
     }
 }
 

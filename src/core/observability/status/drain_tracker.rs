@@ -16,7 +16,7 @@ use crate::health::overrides::RuntimeOverride;
 use crate::health::verdict::Verdict;
 use crate::observability::alert::message::format_rfc3339;
 use crate::steering::choose::PoolStatus;
-use crate::topology::cluster::{ClusterId, OverrideKind};
+use crate::topology::cluster::{Cluster, ClusterId, OverrideKind};
 
 /// The longest time that a client count takes from its probe into a snapshot.
 const COUNT_PUBLISH_DELAY: Duration = Duration::from_secs(1);
@@ -79,7 +79,8 @@ struct DrainHistory {
     max_ttl: Duration,
     /// The same for the caches of browsers.
     browser_cache_time: Duration,
-    /// Whether the override last selected only nodes of dynamic zones, which may deregister while they drain.
+    /// Whether the override last selected only nodes that may leave while they drain: those of dynamic zones,
+    /// or one machine of an inventory.
     has_only_dynamic_nodes: bool,
 }
 
@@ -92,6 +93,7 @@ struct NodeSurvey {
     /// When Content Steering starts to move players off the nodes, and how long that takes.
     steering: Option<(Instant, Duration)>,
     in_rotation: Vec<String>,
+    unpaired: Vec<String>,
     clients: Option<u64>,
     uncounted: Vec<String>,
     /// The maximum age of the counts in `clients`.
@@ -134,13 +136,14 @@ impl DrainTracker {
                 served_until: runtime.since.max(self.started),
                 max_ttl: Duration::ZERO,
                 browser_cache_time: Duration::ZERO,
-                has_only_dynamic_nodes: false,
+                has_only_dynamic_nodes: !runtime.addresses.is_empty(),
             });
             let inventory = &snapshot.plan.inventory;
             let ids: Vec<ClusterId> =
-                inventory.ids().filter(|id| runtime.target.matches_cluster(inventory.cluster(*id))).collect();
+                inventory.ids().filter(|id| runtime.matches_cluster(inventory.cluster(*id))).collect();
             if !ids.is_empty() {
-                history.has_only_dynamic_nodes = ids.iter().all(|id| inventory.cluster(*id).writer.is_some());
+                history.has_only_dynamic_nodes = !runtime.addresses.is_empty()
+                    || ids.iter().all(|id| inventory.cluster(*id).writer.is_some());
             } else if !history.has_only_dynamic_nodes {
                 // The nodes may be back in rotation under other names.
                 all_progress.push(None);
@@ -201,6 +204,7 @@ fn build_progress(
         caches_expire: format_rfc3339(Duration::from_secs(ceil_secs(unix_expiry))),
         caches_expire_in_s: ceil_secs(remaining),
         in_rotation: survey.in_rotation,
+        unpaired: survey.unpaired,
         pending_servers,
         clients: survey.clients,
         uncounted: survey.uncounted,
@@ -233,7 +237,7 @@ impl NodeSurvey {
         self.browser_cache_time = self.browser_cache_time.max(plan.browser_cache_time_for_cluster(id));
         let mut selected_count = 0;
         for (index, node) in cluster.nodes.iter().enumerate() {
-            if !runtime.target.matches_node(cluster, node) {
+            if !runtime.matches_node(cluster, node) {
                 continue;
             }
             selected_count += 1;
@@ -251,6 +255,7 @@ impl NodeSurvey {
                 self.in_rotation.push(name);
             }
         }
+        self.add_unpaired_nodes(runtime, cluster, pools);
         let is_cluster_drained = selected_count == cluster.nodes.len()
             || pools.pools.iter().any(|pool| pool.pool.status == PoolStatus::Drained);
         // Players leave nodes that are forced down with their next manifest, which is within the DNS TTL.
@@ -265,6 +270,35 @@ impl NodeSurvey {
             let length = timing.drain_time + timing.manifest_ttl.min(max_ttl);
             let (other_start, other_length) = self.steering.unwrap_or((start, length));
             self.steering = Some((start.max(other_start), length.max(other_length)));
+        }
+    }
+
+    /// Accounts for the other addresses of the [unpaired](Cluster::unpaired_family) nodes that `runtime` selects.
+    /// Any served node of the other family may be such an address, until operators have taken as many nodes of
+    /// that family out of rotation.
+    fn add_unpaired_nodes(&mut self, runtime: &RuntimeOverride, cluster: &Cluster, pools: &ClusterPools) {
+        let (mut selected, mut served): ([Vec<String>; 2], [Vec<String>; 2]) = Default::default();
+        let mut withdrawn_counts = [0; 2];
+        for (index, (node, effective)) in cluster.nodes.iter().zip(&pools.overrides).enumerate() {
+            let Some(family) = cluster.unpaired_family(node).map(|family| family as usize) else { continue };
+            let name = format!("{}/{}", cluster.key, node.key);
+            let is_withdrawn = effective
+                .as_ref()
+                .is_some_and(|effective| effective.runtime.is_some() && effective.kind != OverrideKind::Up);
+            withdrawn_counts[family] += usize::from(is_withdrawn);
+            if runtime.matches_node(cluster, node) {
+                selected[family].push(name);
+            } else if pools.pools.iter().any(|pool| pool.slots.get(index).is_some_and(|slots| *slots > 0)) {
+                served[family].push(name);
+            }
+        }
+        for (family, other) in [(0, 1), (1, 0)] {
+            if !selected[family].is_empty() && !served[other].is_empty() {
+                self.unpaired.append(&mut selected[family]);
+                if withdrawn_counts[other] < withdrawn_counts[family] {
+                    self.in_rotation.append(&mut served[other]);
+                }
+            }
         }
     }
 

@@ -1,0 +1,21 @@
+//! The state of the inventories that the nodes of a plan do not show.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Instant;
+
+use crate::health::overrides::RuntimeOverride;
+
+/// What readiness, alerts, evictions and the fleet need to know about the inventories.
+#[derive(Clone, Debug, Default)]
+pub struct InventoryState {
+    /// Whether the server has started without a stored list, and is still fetching it or probing its nodes.
+    pub is_loading: bool,
+    /// Since when each cluster has had retained nodes, by cluster key.
+    pub retained_since: BTreeMap<Arc<str>, Instant>,
+    /// The addresses of the delisted nodes that were recently removed because they failed, and when.
+    pub failed_addresses: BTreeMap<IpAddr, Instant>,
+    /// The fleet-wide overrides that have ended here with their machine, until the fleet has cleared them.
+    pub ended_overrides: Vec<Arc<RuntimeOverride>>,
+}
