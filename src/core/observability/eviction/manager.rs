@@ -392,7 +392,14 @@ impl EvictionManager {
         let assessments: Vec<_> =
             hooks.iter().flat_map(|hook| assess_nodes(snapshot, hook, &removed)).collect();
         for (key, assessment) in assessments {
-            let find_key = |ip: &IpAddr| machine_keys.get(&(key.hook.clone(), key.cluster.clone(), *ip));
+            // A node that appears at the address of a removed machine is a new one.
+            let is_same_machine = |last_key: &&EvictionKey| {
+                assessment.is_removed
+                    || previous.get(*last_key).is_some_and(|last| !last.assessment.is_removed)
+            };
+            let find_key = |ip: &IpAddr| {
+                machine_keys.get(&(key.hook.clone(), key.cluster.clone(), *ip)).filter(is_same_machine)
+            };
             let is_tracked_by_name =
                 previous.get(&key).is_some_and(|subject| !subject.assessment.is_discovered);
             let last_key =
