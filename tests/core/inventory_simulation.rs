@@ -40,7 +40,7 @@ struct SimMachine {
     name: String,
     is_registered: bool,
     stopped_at: Option<u64>,
-    /// Whether a nameserver has returned the machine since its last eviction, while it was registered.
+    /// Whether a nameserver has returned the machine since its last eviction.
     has_clients: bool,
     /// When a nameserver last returned the machine.
     returned_at: u64,
@@ -307,10 +307,7 @@ impl InventorySim {
                         "{address} is returned although it is forced down: {}",
                         self.trace
                     );
-                    // A nameserver that restarts with an old list briefly returns machines that the fleet has
-                    // already evicted. Only a client count would repeat those evictions.
-                    machine.has_clients |= machine.is_registered;
-                    machine.returned_at = self.second;
+                    (machine.has_clients, machine.returned_at) = (true, self.second);
                 }
             }
             running.into_iter().for_each(|index| self.evict(index));
