@@ -68,8 +68,6 @@ pub(crate) struct CommittedChange {
     pub(crate) writes: Vec<Arc<RrsetWrite>>,
     /// The subset of `writes` whose records actually changed.
     pub(crate) changed: Vec<Arc<RrsetWrite>>,
-    /// Whether the entire journal is on disk. A peer's writes take effect even if it is not.
-    pub(crate) is_durable: bool,
 }
 
 /// A handle that submits changes to the commit task.
@@ -259,7 +257,6 @@ fn commit_batch(
     for outcome in &mut outcomes {
         let Ok(committed) = outcome else { continue };
         has_failed |= !is_durable && !committed.delta.is_empty();
-        committed.is_durable = is_durable;
         if has_failed {
             *outcome = Err(PERSIST_FAILED.into());
         } else if !committed.delta.is_empty() {

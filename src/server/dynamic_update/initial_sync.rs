@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use crate::context::ServerContext;
 use crate::fleet::FleetHandle;
 use crate::publishing::requests::PublisherRequest;
+use steerdns_core::dns::dynamic::catch_up::PeerProgress;
 
 /// How often the state of replication is polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -20,7 +21,10 @@ const MAX_UPDATE_DELAY: Duration = Duration::from_secs(8);
 pub(crate) async fn monitor_sync(shared: ServerContext, fleet: FleetHandle) {
     let mut was_waiting = shared.snapshot_cell.load().dynamic.is_catching_up;
     loop {
-        let peers = fleet.get().map(|fleet| fleet.replication_progress()).unwrap_or_default();
+        let mut peers = fleet.get().map(|fleet| fleet.replication_progress()).unwrap_or_default();
+        // A server that has lost its state knows only the members that have connected so far.
+        let configured = fleet.get().map_or(0, |fleet| fleet.configured_peer_count());
+        peers.resize(peers.len().max(configured), PeerProgress::default());
         let plan = Arc::clone(&shared.snapshot_cell.load().plan);
         let is_waiting = shared
             .stats

@@ -2,8 +2,8 @@
 //! the API.
 //!
 //! ```text
-//! UPDATE (slow path), CLI, API --> committer: validate --> persist --> activate --> replicate to peers' disks --> audit --> reply
-//! writes from a peer           --> committer:              persist --> activate ------------------------------> audit
+//! UPDATE (slow path), CLI, API --> committer: validate --> persist --> activate --> replicate to peers --> audit --> reply
+//! writes from a peer           --> committer:              persist --> activate -----------------------> audit
 //! ```
 //!
 //! | module | purpose |

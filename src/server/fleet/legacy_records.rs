@@ -53,7 +53,7 @@ struct LegacyReply {
     run_id: u64,
     /// The digest of the server's journal.
     digest: u64,
-    /// Whether the writes are on the server's disk. They are in effect either way.
+    /// A legacy release fails the update if this is `false`, so this release always sends `true`.
     #[serde(rename = "is_kept")]
     is_durable: bool,
 }
@@ -109,14 +109,13 @@ pub(super) struct LegacyStream {
 
 impl Fleet {
     /// Sends the changed RRsets `new_writes` to a peer on an older release, along with the next page of the
-    /// record journal if the peer is behind. Returns whether the peer has them on disk, or `None` if the
-    /// request failed.
+    /// record journal if the peer is behind. Returns `None` if the request failed.
     pub(super) async fn send_legacy(
         &self,
         peer: &ReplicationPeer,
         stream: &mut LegacyStream,
         new_writes: Vec<Arc<RrsetWrite>>,
-    ) -> Option<bool> {
+    ) -> Option<()> {
         let was_behind = std::mem::take(&mut stream.is_behind);
         stream.has_more = false;
         let (revision, digest, page) = {
@@ -145,7 +144,7 @@ impl Fleet {
         if !stream.is_behind {
             stream.synced_run_id = progress.run_id;
         }
-        Some(reply.is_durable)
+        Some(())
     }
 
     /// Sends dynamic RRsets to a peer that uses the legacy replication protocol, in as few requests as
@@ -176,11 +175,7 @@ impl Fleet {
                 .call_peer(peer_name, format!("{REQUEST_PREFIX}{header}\n{page}").as_bytes())
                 .await
                 .ok()?;
-            let parsed: LegacyReply = serde_json::from_slice(&reply).ok()?;
-            last = Some(LegacyReply {
-                is_durable: parsed.is_durable && last.is_none_or(|last| last.is_durable),
-                ..parsed
-            });
+            last = Some(serde_json::from_slice(&reply).ok()?);
         }
         last
     }
@@ -197,11 +192,9 @@ impl Fleet {
             .iter_mut()
             .for_each(|write| write.convert_lease(header.now_ms, duration_to_millis(unix_now())));
         let committer = &self.shared.committer;
-        let mut is_durable = true;
         if !writes.is_empty() {
             peer.record_progress();
             let committed = committer.commit_legacy(writes).await?;
-            is_durable = committed.is_durable;
             tokio::spawn(committer.clone().audit_remote_changes(committed.changed));
         }
         let digest = lock_ignore_poison(&committer.journal).legacy_digest();
@@ -209,7 +202,7 @@ impl Fleet {
             header.digest,
             header.digest == digest || header.synced_run_id == Some(self.run_id),
         );
-        serde_json::to_vec(&LegacyReply { run_id: self.run_id, digest, is_durable }).ok()
+        serde_json::to_vec(&LegacyReply { run_id: self.run_id, digest, is_durable: true }).ok()
     }
 }
 

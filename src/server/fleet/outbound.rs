@@ -5,9 +5,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::{Fleet, POLL_INTERVAL, records};
+use super::{Fleet, POLL_INTERVAL};
 use steerdns_config::text::wording::format_list;
 use steerdns_core::base::time::ClockReading;
+use steerdns_core::dns::dynamic::confirmation::REPLICATION_TIMEOUT;
 use steerdns_core::dns::wire::name::Name;
 use steerdns_core::fleet::commands::FleetCommand;
 use steerdns_core::fleet::local::LocalMember;
@@ -135,7 +136,7 @@ impl<'f> CommandGuard<'f> {
             owners.iter().flat_map(issue).collect()
         });
         let (fleet, subjects) = issued.await;
-        fleet.wait_for_propagation(&subjects, records::REPLICATION_TIMEOUT).await
+        fleet.wait_for_propagation(&subjects, REPLICATION_TIMEOUT).await
     }
 
     /// Makes all members stay on the Git commit `pin`, or follow the branch again if it is `None`. Returns a line

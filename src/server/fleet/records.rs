@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
 
 use super::legacy_records::LegacyStream;
@@ -24,6 +24,7 @@ use crate::dynamic_update::store::ReplicationPolicy;
 use steerdns_core::authority::update::acme_journal::is_acme_challenge;
 use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::dns::dynamic::catch_up::PeerProgress;
+use steerdns_core::dns::dynamic::confirmation::{ConfirmationStatus, PendingConfirmation};
 use steerdns_core::dns::dynamic::draft::MergeRules;
 use steerdns_core::dns::dynamic::rrset_write::ChangeAuthor;
 use steerdns_core::dns::dynamic::sync::{
@@ -43,8 +44,6 @@ pub(super) const PROTOCOL_VERSION: &str = "2";
 const UNKNOWN_REQUEST_REPLY: &[u8] = br#"{"Err""#;
 /// The maximum number of changes in one push.
 const MAX_PUSH_CHANGES: usize = 256;
-/// How long a client waits for a change to reach the peers. A resolver or a CA may query any of them.
-pub(super) const REPLICATION_TIMEOUT: Duration = Duration::from_secs(8);
 /// How often to pull from each peer while the journal is non-empty or there is a dynamic zone.
 const PULL_INTERVAL: Duration = Duration::from_secs(1);
 /// How often to pull otherwise.
@@ -52,8 +51,8 @@ const IDLE_PULL_INTERVAL: Duration = Duration::from_secs(5);
 /// How long the transfers of a disconnected peer are retained.
 const TRANSFER_RETENTION: Duration = Duration::from_secs(120);
 
-/// A change that a client is waiting for, and a channel to report whether the peer has it on disk.
-type PendingPush = (CommittedChange, oneshot::Sender<bool>);
+/// A change that a client is waiting for, and a channel for the names of the peers that are done with it.
+type PendingPush = (CommittedChange, mpsc::UnboundedSender<Arc<str>>);
 
 /// The state of replication with the other servers.
 #[derive(Default)]
@@ -169,6 +168,14 @@ impl Fleet {
             .collect()
     }
 
+    /// Returns how many other servers the `peers` setting lists. An address that has not answered yet counts
+    /// as one.
+    pub(crate) fn configured_peer_count(&self) -> usize {
+        let server = |address: &Arc<str>| self.mesh.server_at(address).unwrap_or_else(|| Arc::clone(address));
+        let servers: BTreeSet<Arc<str>> = self.settings.peers.iter().map(server).collect();
+        servers.iter().filter(|name| **name != self.name()).count()
+    }
+
     /// Chooses how local changes to dynamic records are merged across the fleet: record by record, or by the
     /// legacy rule that the last write replaces the RRset. The legacy rule applies as long as any server may
     /// need it, even one that is down.
@@ -215,7 +222,7 @@ impl Fleet {
     }
 
     /// Pushes a committed change to dynamic records, made by `who`, to all connected peers, and waits a
-    /// limited time for them to store it. Returns the peers that are reachable but did not confirm it.
+    /// limited time for them to apply it. Returns the peers that are reachable but did not confirm it.
     pub(crate) async fn replicate(
         self: &Arc<Fleet>,
         committed: &CommittedChange,
@@ -224,13 +231,9 @@ impl Fleet {
         if committed.delta.is_empty() {
             return Vec::new();
         }
-        let (deadline, peers) = (Instant::now() + REPLICATION_TIMEOUT, self.connected_peers());
-        let send = |peer: &Arc<ReplicationPeer>| {
-            let (reply, is_durable) = oneshot::channel();
-            let _ = peer.pushes.send((committed.clone(), reply));
-            (Arc::clone(&peer.name), is_durable)
-        };
-        let awaited: Vec<_> = peers.iter().map(send).collect();
+        let (pushed_at, peers) = (Instant::now(), self.connected_peers());
+        let (applied_tx, mut applied_rx) = mpsc::unbounded_channel();
+        peers.iter().for_each(|peer| _ = peer.pushes.send((committed.clone(), applied_tx.clone())));
         let challenge_names: BTreeSet<&Name> = committed
             .writes
             .iter()
@@ -241,21 +244,23 @@ impl Fleet {
         if !challenge_names.is_empty() && self.needs_challenge_gossip(&peers) {
             unconfirmed = self.lock_commands().await.propagate_challenges(&challenge_names, who).await;
         }
-        for (name, mut is_durable) in awaited {
-            let is_unconfirmed = loop {
-                match tokio::time::timeout(POLL_INTERVAL, &mut is_durable).await {
-                    // An ACME challenge only has to be served. A full disk on a peer must not block a
-                    // certificate.
-                    Ok(is_durable) => break is_durable == Ok(false) && challenge_names.is_empty(),
-                    // A server that has just failed stays connected for longer than it counts as reachable.
-                    Err(_) if !self.is_peer_reachable(&name) => break false,
-                    Err(_) if Instant::now() >= deadline => break true,
-                    Err(_) => {}
+        let mut pending = PendingConfirmation::new(peers.iter().map(|peer| Arc::clone(&peer.name)));
+        loop {
+            while let Ok(name) = applied_rx.try_recv() {
+                pending.record_applied(&name);
+            }
+            match pending.poll(pushed_at.elapsed(), |name| self.is_peer_reachable(name)) {
+                ConfirmationStatus::Waiting => {}
+                ConfirmationStatus::Confirmed => return unconfirmed,
+                ConfirmationStatus::TimedOut(late) => {
+                    unconfirmed.retain(|name| !late.contains(name));
+                    return [unconfirmed, late].concat();
                 }
-            };
-            unconfirmed.extend((is_unconfirmed && !unconfirmed.contains(&name)).then_some(name));
+            }
+            if let Ok(Some(name)) = tokio::time::timeout(POLL_INTERVAL, applied_rx.recv()).await {
+                pending.record_applied(&name);
+            }
         }
-        unconfirmed
     }
 
     /// Returns whether the nameserver `name` in this server's fleet is currently reachable. One that is not
@@ -287,26 +292,25 @@ impl Fleet {
             (Vec::<PendingPush>::new(), LegacyStream::default(), POLL_INTERVAL);
         loop {
             let _ = tokio::time::timeout(pause, pending.recv_many(&mut changes, MAX_PUSH_CHANGES)).await;
-            let is_durable = if peer.is_legacy() {
+            let is_applied = if peer.is_legacy() {
                 let writes = changes.iter().flat_map(|(committed, _)| &committed.writes).cloned().collect();
-                self.send_legacy(&peer, &mut legacy, writes).await
-            } else if changes.is_empty() {
-                Some(true)
+                self.send_legacy(&peer, &mut legacy, writes).await.is_some()
             } else {
-                self.push_batch(&peer, &changes).await
+                changes.is_empty() || self.push_batch(&peer, &changes).await
             };
-            if let Some(is_durable) = is_durable {
-                changes.drain(..).for_each(|(_, reply)| _ = reply.send(is_durable));
-            } else {
-                // Replacing a connection fails its calls. A client that is still waiting must not take that
-                // as a confirmation.
+            let cannot_confirm = || {
                 let has_no_journal = self
                     .member()
                     .peers()
                     .get(&peer.name)
                     .is_some_and(|member| member.raw_value(PROTOCOL_KEY).is_none());
-                let cannot_confirm = has_no_journal && lock_ignore_poison(&peer.state).digest.is_none();
-                changes.retain(|(_, reply)| !cannot_confirm && !reply.is_closed());
+                has_no_journal && lock_ignore_poison(&peer.state).digest.is_none()
+            };
+            if is_applied || cannot_confirm() {
+                changes.drain(..).for_each(|(_, reply)| _ = reply.send(Arc::clone(&peer.name)));
+            } else {
+                // Replacing a connection fails its calls, so retry for the clients that are still waiting.
+                changes.retain(|(_, reply)| !reply.is_closed());
             }
             pause = match (std::mem::take(&mut legacy.has_more), changes.is_empty()) {
                 (true, _) => Duration::ZERO,
@@ -316,22 +320,20 @@ impl Fleet {
         }
     }
 
-    /// Pushes one batch of changes to dynamic records to `peer`. Returns whether the peer has them on disk,
-    /// or `None` if the push failed.
-    async fn push_batch(&self, peer: &ReplicationPeer, changes: &[PendingPush]) -> Option<bool> {
+    /// Returns whether `peer` has applied the changes.
+    async fn push_batch(&self, peer: &ReplicationPeer, changes: &[PendingPush]) -> bool {
         let deltas = changes.iter().map(|(committed, _)| &*committed.delta);
         let transfer = DeltaTransfer::new(deltas, self.records_digest(), duration_to_millis(unix_now()));
         for (page, body) in transfer.pages(PAGE_BYTES) {
-            match self.send_sync_request(peer, &SyncRequest::Push(page), body).await?.0 {
-                SyncReply::Continue => {}
-                SyncReply::Stored { is_durable, digest } => {
-                    peer.record_digest(digest);
-                    return Some(is_durable);
+            match self.send_sync_request(peer, &SyncRequest::Push(page), body).await {
+                Some((SyncReply::Continue, _)) => {}
+                reply => {
+                    let digest = reply.and_then(|(reply, _)| reply.applied_digest());
+                    return digest.inspect(|digest| peer.record_digest(*digest)).is_some();
                 }
-                SyncReply::Page(_) | SyncReply::Restart => break,
             }
         }
-        None
+        false
     }
 
     /// Periodically fetches from a peer the changes to dynamic records that this server is missing. This also
@@ -439,8 +441,8 @@ impl Fleet {
                     TransferProgress::Incomplete => SyncReply::Continue,
                     TransferProgress::Failed => SyncReply::Restart,
                     TransferProgress::Complete(received) => {
-                        let is_durable = self.apply_transfer(received).await?.is_durable;
-                        SyncReply::Stored { is_durable, digest: self.records_digest() }
+                        self.apply_transfer(received).await?;
+                        SyncReply::from_applied(self.records_digest())
                     }
                 };
                 (reply, Vec::new())

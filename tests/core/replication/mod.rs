@@ -1,6 +1,7 @@
 //! Tests the replication of dynamic records, with a deterministic fleet simulation and with individual
 //! conflicts.
 
+mod confirmation;
 mod conflicts;
 mod model;
 mod simulation;

@@ -1,6 +1,6 @@
 //! Simulates two to five servers in virtual time, with concurrent writers, crashes, partitions, slow links,
-//! long downtime, restored backups, lost disks and clock jumps. The servers run the real journal, encoding,
-//! protocol and catch-up logic; only sockets and files are simulated.
+//! long downtime, restored backups, lost or full disks and clock jumps. The servers run the real journal,
+//! encoding, protocol, confirmation and catch-up logic; only sockets and files are simulated.
 //!
 //! After each change, a server is compared with the [model](super::model).
 
@@ -9,6 +9,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use steerdns_core::dns::dynamic::catch_up::{CatchUpState, PeerProgress};
+use steerdns_core::dns::dynamic::confirmation::{ConfirmationStatus, PendingConfirmation};
 use steerdns_core::dns::dynamic::delta::JournalDelta;
 use steerdns_core::dns::dynamic::dots::Dot;
 use steerdns_core::dns::dynamic::draft::{
@@ -43,12 +44,15 @@ type InvariantResult = Result<(), String>;
 struct SimulatedDisk {
     lines: Vec<Rc<str>>,
     known: KnownChanges,
-    /// The journal's head when the last line was written.
+    /// The journal's head after the last change, whether or not that was written.
     head: u64,
+    /// Whether the server has applied changes that `lines` lack.
+    is_behind: bool,
 }
 
 struct SimulatedServer {
     disk: SimulatedDisk,
+    is_disk_full: bool,
     backups: Vec<SimulatedDisk>,
     /// The wall clock at virtual time 0.
     clock_ms: u64,
@@ -57,12 +61,23 @@ struct SimulatedServer {
 
 struct ServerProcess {
     journal: RecordJournal,
+    known: KnownChanges,
     replica: DotIssuer,
+    /// The updates whose clients are waiting, by ID.
+    updates: BTreeMap<u64, WaitingUpdate>,
     started_ms: u64,
     catch_up: CatchUpState,
     is_starting: bool,
     is_waiting: bool,
     peers: Vec<PeerState>,
+}
+
+struct WaitingUpdate {
+    confirmation: PendingConfirmation<usize>,
+    pushed_ms: u64,
+    effect: KnownChanges,
+    /// The peers that the update was pushed to, each with the ID of its connection.
+    connections: Vec<(usize, u64)>,
 }
 
 #[derive(Clone)]
@@ -88,7 +103,9 @@ enum SyncMessage {
     PullDue,
     Request(SyncRequest),
     Reply(SyncReply, Vec<u8>, KnownChanges),
-    Push(Rc<DeltaTransfer>, KnownChanges),
+    /// Starts with the ID of the update.
+    Push(u64, Rc<DeltaTransfer>, KnownChanges),
+    PushReply(u64, SyncReply),
 }
 
 struct InFlightMessage {
@@ -137,6 +154,7 @@ impl FleetSimulation {
         let count = [2, 2, 2, 3, 3, 3, 4, 5][rng.next_below(8)];
         let server = |_| SimulatedServer {
             disk: SimulatedDisk::default(),
+            is_disk_full: false,
             backups: vec![SimulatedDisk::default()],
             clock_ms: 50 * YEAR_MS,
             process: None,
@@ -183,7 +201,8 @@ impl FleetSimulation {
             );
             self.check_dots_unique(&delta)?;
             let known = KnownChanges { added: self.migrated, deleted: 0 };
-            let disk = SimulatedDisk { lines: encode_delta(&delta).map(Rc::from).collect(), known, head: 0 };
+            let lines = encode_delta(&delta).map(Rc::from).collect();
+            let disk = SimulatedDisk { lines, known, ..SimulatedDisk::default() };
             self.servers[index].backups.push(disk.clone());
             self.servers[index].disk = disk;
         }
@@ -208,7 +227,11 @@ impl FleetSimulation {
             return self.start_server(index);
         }
         match roll {
-            0..58 => return self.send_update(index),
+            0..50 => return self.send_update(index),
+            50..58 => {
+                self.servers[index].is_disk_full ^= true;
+                self.rewrite_if_behind(index);
+            }
             58..70 => {
                 self.servers[index].process = None;
                 (0..self.servers.len()).for_each(|peer| self.reconnect(index, peer));
@@ -234,6 +257,10 @@ impl FleetSimulation {
             let delta = decoder.decode_line(line.as_bytes()).map_err(|_| format!("invalid line {line}"))?;
             delta.iter().for_each(|delta| _ = journal.apply(delta));
         }
+        let SimulatedDisk { known, head, is_behind, .. } = self.servers[index].disk;
+        if is_behind {
+            journal.raise_head(head);
+        }
         let peer = PeerState {
             session: SyncSession::new(self.page_bytes),
             last_progress_ms: self.now_ms,
@@ -243,28 +270,47 @@ impl FleetSimulation {
         self.servers[index].process = Some(ServerProcess {
             replica: DotIssuer::resume_or_create(None, journal.context(), self.rng.next_u64()),
             journal,
+            known,
+            updates: BTreeMap::new(),
             started_ms: self.now_ms,
             catch_up: CatchUpState::new(Duration::from_millis(CONNECT_TIMEOUT_MS)),
             is_starting: true,
             is_waiting: true,
             peers: vec![peer; self.servers.len()],
         });
+        self.rewrite_if_behind(index);
         (0..self.servers.len()).for_each(|peer| self.reconnect(index, peer));
         self.check_records(index)
     }
 
     fn compact_journal(&mut self, index: usize) -> InvariantResult {
+        if self.servers[index].is_disk_full {
+            return Ok(());
+        }
         let ServerProcess { journal, replica, .. } = self.process_mut(index);
         let delta = build_deletion_delta(replica, find_obsolete_dots(journal, MergeRules::ObservedRemove, 0));
         self.apply_deltas(index, &[delta], KnownChanges::default())?;
-        let snapshot = self.process_mut(index).journal.snapshot();
-        self.servers[index].disk.lines = encode_snapshot(&snapshot).map(Rc::from).collect();
+        self.rewrite_journal(index);
         Ok(())
+    }
+
+    fn rewrite_if_behind(&mut self, index: usize) {
+        if self.servers[index].disk.is_behind && !self.servers[index].is_disk_full {
+            self.rewrite_journal(index);
+        }
+    }
+
+    fn rewrite_journal(&mut self, index: usize) {
+        let ServerProcess { journal, known, .. } = self.process_mut(index);
+        let lines = encode_snapshot(&journal.snapshot()).map(Rc::from).collect();
+        self.servers[index].disk =
+            SimulatedDisk { lines, known: *known, head: journal.head(), is_behind: false };
     }
 
     /// Sends an UPDATE for one or two names to a server, if it is accepting updates.
     fn send_update(&mut self, index: usize) -> InvariantResult {
-        if self.servers[index].process.as_ref().is_none_or(|process| process.is_waiting) {
+        let SimulatedServer { process, is_disk_full, .. } = &self.servers[index];
+        if *is_disk_full || process.as_ref().is_none_or(|process| process.is_waiting) {
             return Ok(());
         }
         let first = self.rng.next_below(NAME_COUNT.into()) as u8;
@@ -276,9 +322,15 @@ impl FleetSimulation {
         self.check_dots_unique(&delta)?;
         self.apply_deltas(index, std::slice::from_ref(&delta), effect)?;
         let transfer = Rc::new(DeltaTransfer::new([&delta], 0, self.clock_ms(index)));
-        for peer in 0..self.servers.len() {
-            self.send(index, peer, 0, SyncMessage::Push(Rc::clone(&transfer), effect));
+        let peers: Vec<usize> = (0..self.servers.len()).filter(|peer| self.is_linked(index, *peer)).collect();
+        let (id, mut connections) = (self.rng.next_u64(), Vec::new());
+        for &peer in &peers {
+            connections.push((peer, self.link_mut(index, peer).connection_id));
+            self.send(index, peer, 0, SyncMessage::Push(id, Rc::clone(&transfer), effect));
         }
+        let confirmation = PendingConfirmation::new(peers);
+        let update = WaitingUpdate { confirmation, pushed_ms: self.now_ms, effect, connections };
+        self.process_mut(index).updates.insert(id, update);
         Ok(())
     }
 
@@ -288,7 +340,7 @@ impl FleetSimulation {
         let mut result = rdata_values(self.process_mut(index).journal.current_rrset(&key));
         let (adds, is_replacement) = (self.rng.next_bool(65), self.rng.next_bool(25) || key.rtype == CNAME);
         result.retain(|existing| !is_replacement && *existing != value);
-        let live = self.servers[index].disk.known.live_additions();
+        let live = self.known_changes(index).live_additions();
         let deleted = live & self.additions.matching_mask(name, (!is_replacement).then_some(value));
         effect.deleted |= deleted;
         if deleted & self.migrated != 0 {
@@ -310,27 +362,35 @@ impl FleetSimulation {
         }
     }
 
-    /// Applies and persists `deltas`. `known` is the model's view of the changes that they carry.
+    /// Applies `deltas`, and persists them unless the disk is full. `known` is the model's view of the changes
+    /// that they carry.
     fn apply_deltas(
         &mut self,
         index: usize,
         deltas: &[JournalDelta],
         known: KnownChanges,
     ) -> InvariantResult {
-        let SimulatedServer { disk, process, .. } = &mut self.servers[index];
-        if deltas.is_empty() && disk.known.includes(known) {
+        let SimulatedServer { disk, is_disk_full, process, .. } = &mut self.servers[index];
+        let ServerProcess { journal, known: in_memory, .. } = process.as_mut().unwrap();
+        if deltas.is_empty() && in_memory.includes(known) {
             return Ok(());
         }
-        let journal = &mut process.as_mut().unwrap().journal;
         for delta in deltas {
             let head = journal.head();
             let applied = journal.apply(delta);
             if !applied.changed.is_empty() && journal.head() <= head {
                 return Err(format!("records of ns{index} changed, but its serial did not"));
             }
-            disk.lines.extend(encode_delta(&applied.delta).map(Rc::from));
+            if !*is_disk_full {
+                disk.lines.extend(encode_delta(&applied.delta).map(Rc::from));
+            }
         }
-        disk.known.merge(known);
+        in_memory.merge(known);
+        if *is_disk_full {
+            disk.is_behind = true;
+        } else {
+            disk.known = *in_memory;
+        }
         self.check_records(index)
     }
 
@@ -338,7 +398,7 @@ impl FleetSimulation {
     fn reconnect(&mut self, one: usize, other: usize) {
         self.link_mut(one, other).connection_id += 1;
         for (index, peer) in [(one, other), (other, one)] {
-            let (known_at_connect, now_ms) = (self.servers[peer].disk.known, self.now_ms);
+            let (known_at_connect, now_ms) = (self.known_changes(peer), self.now_ms);
             if let Some(process) = &mut self.servers[index].process {
                 let state = &mut process.peers[peer];
                 state.session.mark_interrupted();
@@ -367,16 +427,18 @@ impl FleetSimulation {
             if self.link_mut(from, to).connection_id == connection_id {
                 self.receive(from, to, message)?;
                 self.check_catch_up(to)?;
+                self.check_updates(to)?;
             }
         }
         self.now_ms = end_ms;
-        (0..self.servers.len()).try_for_each(|index| self.check_catch_up(index))
+        (0..self.servers.len())
+            .try_for_each(|index| self.check_catch_up(index).and(self.check_updates(index)))
     }
 
     fn receive(&mut self, from: usize, index: usize, message: SyncMessage) -> InvariantResult {
         let (now_ms, clock_ms, page_bytes) = (self.now_ms, self.clock_ms(index), self.page_bytes);
-        let known = self.servers[index].disk.known;
-        let ServerProcess { journal, peers, .. } = self.process_mut(index);
+        let known = self.known_changes(index);
+        let ServerProcess { journal, peers, updates, .. } = self.process_mut(index);
         let peer = &mut peers[from];
         let response = match message {
             SyncMessage::PullDue => SyncMessage::Request(peer.session.next_pull_request(journal)),
@@ -408,24 +470,38 @@ impl FleetSimulation {
                 }
                 SyncMessage::Request(peer.session.next_pull_request(journal))
             }
-            SyncMessage::Push(transfer, effect) => {
+            SyncMessage::Push(id, transfer, effect) => {
                 let mut last = TransferProgress::Failed;
                 for (page, body) in transfer.pages(page_bytes) {
                     last = peer.session.receive_pushed(page, body);
                 }
                 let TransferProgress::Complete(received) = last else { return Err("incomplete push".into()) };
-                return self.apply_deltas(index, &received.decode(clock_ms).ok_or("invalid push")?, effect);
+                self.apply_deltas(index, &received.decode(clock_ms).ok_or("invalid push")?, effect)?;
+                let digest = self.process_mut(index).journal.digest();
+                // Servers with odd numbers reply as earlier releases do.
+                let reply = match index % 2 {
+                    0 => SyncReply::from_applied(digest),
+                    _ => SyncReply::Stored { is_durable: !self.servers[index].is_disk_full, digest },
+                };
+                SyncMessage::PushReply(id, reply)
+            }
+            SyncMessage::PushReply(id, reply) => {
+                if let (Some(update), Some(_)) = (updates.get_mut(&id), reply.applied_digest()) {
+                    update.confirmation.record_applied(&from);
+                }
+                return Ok(());
             }
         };
         self.send(index, from, 0, response);
         Ok(())
     }
 
-    /// Clears all faults, then checks that the servers converge on every change that any disk has.
+    /// Clears all faults except full disks, then checks that the servers converge on every change that any of
+    /// them has.
     fn converge(&mut self) -> InvariantResult {
         let (count, mut all) = (self.servers.len(), KnownChanges::default());
         for index in 0..count {
-            all.merge(self.servers[index].disk.known);
+            all.merge(self.known_changes(index));
             for peer in 0..index {
                 if std::mem::take(&mut self.link_mut(index, peer).is_partitioned) {
                     self.reconnect(index, peer);
@@ -455,7 +531,7 @@ impl FleetSimulation {
             if !processes.iter().all(serves_the_same) {
                 return Err("servers with equal digests serve different records".into());
             }
-            self.servers[0].disk.known.merge(all);
+            self.process_mut(0).known.merge(all);
             return self.check_records(0);
         }
         Err("the servers do not converge".into())
@@ -463,10 +539,10 @@ impl FleetSimulation {
 
     fn check_records(&mut self, index: usize) -> InvariantResult {
         let SimulatedServer { disk, process, .. } = &mut self.servers[index];
-        let journal = &process.as_ref().unwrap().journal;
+        let ServerProcess { journal, known, .. } = process.as_ref().unwrap();
         for (name, key) in (0..).zip(&self.subjects) {
             let (served, expected) =
-                (rdata_values(journal.current_rrset(key)), self.additions.expected_values(disk.known, name));
+                (rdata_values(journal.current_rrset(key)), self.additions.expected_values(*known, name));
             let is_one_cname = key.rtype == CNAME && served.len() == 1 && expected.contains(&served[0]);
             if !is_one_cname && (served != expected || key.rtype == CNAME && served.len() > 1) {
                 return Err(format!(
@@ -493,7 +569,7 @@ impl FleetSimulation {
             idle: Duration::from_millis(self.now_ms - state.last_progress_ms),
         };
         let progress: Vec<PeerProgress> = others().map(progress).collect();
-        let known = self.servers[index].disk.known;
+        let known = process.known;
         let is_ahead = |(peer, state): &(usize, &PeerState)| {
             self.is_linked(index, *peer)
                 && state.known_at_connect.live_additions() & !(known.added | known.deleted) != 0
@@ -513,9 +589,41 @@ impl FleetSimulation {
         }
     }
 
+    /// Checks that no update at a server fails, and that all peers that stayed connected serve an update by the
+    /// time it is confirmed.
+    fn check_updates(&mut self, index: usize) -> InvariantResult {
+        let Some(process) = &mut self.servers[index].process else { return Ok(()) };
+        for (id, mut update) in std::mem::take(&mut process.updates) {
+            update
+                .connections
+                .retain(|(peer, connection)| self.link_mut(index, *peer).connection_id == *connection);
+            let connected: Vec<usize> = update.connections.iter().map(|(peer, _)| *peer).collect();
+            let elapsed = Duration::from_millis(self.now_ms - update.pushed_ms);
+            match update.confirmation.poll(elapsed, |peer| connected.contains(peer)) {
+                ConfirmationStatus::Waiting => _ = self.process_mut(index).updates.insert(id, update),
+                ConfirmationStatus::Confirmed => {
+                    let lacks_update = |peer: &&usize| !self.known_changes(**peer).includes(update.effect);
+                    if let Some(peer) = connected.iter().find(lacks_update) {
+                        return Err(format!("ns{index} confirmed an update that ns{peer} does not serve"));
+                    }
+                }
+                ConfirmationStatus::TimedOut(peers) => {
+                    return Err(format!("an update at ns{index} failed because of the peers {peers:?}"));
+                }
+            }
+        }
+        Ok(())
+    }
+
     fn check_dots_unique(&mut self, delta: &JournalDelta) -> InvariantResult {
         let reused = delta.added.iter().find(|(dot, _)| !self.issued_dots.insert(*dot));
         reused.map_or(Ok(()), |(dot, _)| Err(format!("dot {dot:?} was issued twice")))
+    }
+
+    /// Returns the changes that a server serves, or would serve if it started.
+    fn known_changes(&self, index: usize) -> KnownChanges {
+        let server = &self.servers[index];
+        server.process.as_ref().map_or(server.disk.known, |process| process.known)
     }
 
     fn process_mut(&mut self, index: usize) -> &mut ServerProcess {

@@ -17,12 +17,14 @@
 //! draft           turns local changes into deltas
 //! journal_entry   deltas as JSON lines, and the legacy line format
 //! sync            the protocol between two servers
+//! confirmation    when a change may be confirmed to its client
 //! catch_up        whether a server may return negative answers and accept updates yet
 //! ```
 //!
 //! *Legacy* refers to releases that replicate entire RRsets, where the last writer wins.
 
 pub mod catch_up;
+pub mod confirmation;
 pub mod delta;
 pub mod dots;
 pub mod draft;

@@ -59,13 +59,28 @@ pub enum SyncReply {
     Continue,
     /// The pushed changes are in effect.
     Stored {
-        /// Whether they are also on disk.
+        /// Earlier releases send `false` if their disk is full, and fail the update if they receive that.
         is_durable: bool,
         /// The digest of the journal after applying them.
         digest: u64,
     },
     /// The transfer is unknown or invalid, and must be restarted.
     Restart,
+}
+
+impl SyncReply {
+    /// Returns the reply to a push whose changes are in effect, whether or not they could be written to disk.
+    pub fn from_applied(digest: u64) -> SyncReply {
+        SyncReply::Stored { is_durable: true, digest }
+    }
+
+    /// Returns the digest of the peer's journal if this reply says that the pushed changes are in effect.
+    pub fn applied_digest(self) -> Option<u64> {
+        match self {
+            SyncReply::Stored { digest, .. } => Some(digest),
+            SyncReply::Page(_) | SyncReply::Continue | SyncReply::Restart => None,
+        }
+    }
 }
 
 /// Describes a page and its transfer.
