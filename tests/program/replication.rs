@@ -8,10 +8,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use steerdns_io::clock::unix_now;
+use steerdns_io::state::read_journal;
 
 use crate::server::handover::replace;
 use crate::support::dns_client::TestQuery;
@@ -78,6 +79,12 @@ impl FleetFixture {
     fn start_server(&self, number: usize) -> ServerProcess {
         ServerProcess::start(&self.server_path(number, "steerdns.toml"))
     }
+
+    /// Starts a server whose files cannot grow beyond 8 KiB.
+    fn start_with_full_disk(&self, number: usize) -> ServerProcess {
+        let wrapper = ["sh", "-c", r#"trap '' XFSZ; ulimit -f 8; exec "$0" "$@""#];
+        ServerProcess::start_with_wrapper(&wrapper, &self.server_path(number, "steerdns.toml"), &[])
+    }
 }
 
 fn wait_until_in_sync(server: &ServerProcess) {
@@ -112,6 +119,10 @@ fn query_rdata(server: &ServerProcess, owner: &str, rtype: &str) -> Vec<String> 
         answers.iter().map(|line| line.rsplit(' ').next().unwrap().to_owned()).collect();
     data.sort();
     data
+}
+
+fn is_denied(server: &ServerProcess, owner: &str) -> bool {
+    server.query(&TestQuery::new(&qualify_name(owner), "A")).status().starts_with("NXDOMAIN")
 }
 
 fn query_serial(server: &ServerProcess) -> u32 {
@@ -204,6 +215,47 @@ fn a_handover_denies_no_name_that_a_peer_has_confirmed() {
         handover.join().unwrap()
     });
     wait_until("the new process denies names", || status().starts_with("NXDOMAIN"));
+}
+
+#[test]
+fn a_member_waits_for_a_configured_peer_that_it_has_never_seen() {
+    let (setup, ns1, ns2) = FleetFixture::start_pair(|address| address);
+    update_until_confirmed(&ns1, &["add first 60 A 192.0.2.1"]);
+    ns2.stop();
+    let path = setup.server_path(2, "steerdns.toml");
+    let peers = format!("peers = [\"{}\", ", free_port());
+    fs::write(&path, fs::read_to_string(&path).unwrap().replace("peers = [", &peers)).unwrap();
+    let (started_at, ns2) = (Instant::now(), setup.start_server(2));
+    wait_until("absent names are denied", || is_denied(&ns2, "absent"));
+    assert!(started_at.elapsed() >= Duration::from_secs(5), "ns1 may lack the records of the other peer");
+}
+
+#[test]
+fn a_full_disk_fails_only_the_updates_of_its_own_server() {
+    let (setup, ns1, ns2) = FleetFixture::start_pair(|address| address);
+    update_until_confirmed(&ns1, &["add first 60 A 192.0.2.1"]);
+    ns2.stop();
+    let ns2 = setup.start_with_full_disk(2);
+    wait_until_in_sync(&ns1);
+    wait_until("ns2 has caught up", || is_denied(&ns2, "new"));
+    update_until_confirmed(&ns1, &[format!("add large 60 TYPE1000 0x{}", "00".repeat(10_000))]);
+    update_until_confirmed(&ns1, &["add new 60 A 192.0.2.2"]);
+    assert_eq!(query_rdata(&ns2, "new", "A"), ["192.0.2.2"]);
+    assert!(fetch_status(&ns2)["unwritten"].to_string().contains("records.jsonl"));
+    assert!(!send_update(ns2.addresses[0], &["add rejected 60 A 192.0.2.3"]));
+    assert!(is_denied(&ns1, "rejected") && is_denied(&ns2, "rejected"));
+
+    let serial = query_serial(&ns2);
+    ns1.stop();
+    ns2.stop();
+    let ns2 = setup.start_with_full_disk(2);
+    assert!(query_serial(&ns2) >= serial);
+    ns2.stop();
+    let (_ns1, ns2) = (setup.start_server(1), setup.start_with_full_disk(2));
+    wait_until("ns2 serves the name again", || {
+        assert!(!is_denied(&ns2, "new"));
+        !query_rdata(&ns2, "new", "A").is_empty()
+    });
 }
 
 #[test]
@@ -301,20 +353,72 @@ fn a_missing_journal_raises_an_alert_and_the_serial_does_not_go_backwards() {
 }
 
 #[test]
+fn a_journal_that_is_cut_in_half_raises_an_alert_and_is_saved() {
+    let setup = FleetFixture::new_standalone("");
+    let server = setup.start_server(1);
+    for number in 0..10 {
+        update_until_confirmed(&server, &[format!("add n{number} 60 A 192.0.2.1")]);
+    }
+    let before = query_serial(&server);
+    server.stop();
+    let path = setup.server_path(1, "state/records.jsonl");
+    let text = fs::read(&path).unwrap();
+    let half = &text[..text.len() / 2];
+    fs::write(&path, half).unwrap();
+    let server = setup.start_server(1);
+    wait_until("an alert is raised", || fetch_status(&server)["alerts"].to_string().contains("StateLost"));
+    assert_eq!(fs::read(path.with_extension("jsonl.unusable")).unwrap(), half);
+    assert!(!is_denied(&server, "n0") && is_denied(&server, "n9"));
+    assert!(query_serial(&server) > before);
+}
+
+#[test]
+fn any_damage_to_confirmed_changes_is_detected_and_an_interrupted_append_is_not() {
+    let setup = FleetFixture::new_standalone("");
+    let (server, path) = (setup.start_server(1), setup.server_path(1, "state/records.jsonl"));
+    update_until_confirmed(&server, &["add one 60 A 192.0.2.1"]);
+    // The running server repairs a truncated file with the next change.
+    fs::write(&path, &fs::read(&path).unwrap()[..300]).unwrap();
+    update_until_confirmed(&server, &["add two 60 A 192.0.2.2"]);
+    update_until_confirmed(&server, &["add three 60 A 192.0.2.3"]);
+    let confirmed = fs::read_to_string(&path).unwrap();
+    update_until_confirmed(&server, &["add four 60 A 192.0.2.4"]);
+    server.stop();
+    let appended = fs::read_to_string(&path).unwrap().split_off(confirmed.len());
+    let read = |text: &str| {
+        fs::write(&path, text).unwrap();
+        let stored = read_journal(path.parent().unwrap());
+        (stored.corruption.is_some(), stored.journal.entry_count())
+    };
+    for length in 0..confirmed.len() {
+        assert!(read(&confirmed[..length]).0, "cut after {length} bytes");
+    }
+    for line in confirmed.split_inclusive('\n') {
+        assert!(read(&confirmed.replacen(line, "", 1)).0, "without {line}");
+    }
+    assert_eq!(read(&confirmed.replace("c0000202", "c0000209")), (true, 3), "a changed address");
+    for length in 0..appended.len() - 1 {
+        assert_eq!(read(&format!("{confirmed}{}", &appended[..length])), (false, 3), "{length} more bytes");
+    }
+    assert_eq!(read(&format!("{confirmed}{appended}")), (false, 4));
+    let unmarked = format!("{{{}", &confirmed[confirmed.find("\"version\"").unwrap()..]);
+    assert_eq!(read(&unmarked), (false, 3), "the file of an earlier release");
+}
+
+#[test]
 fn an_update_truncated_by_a_crash_is_dropped_entirely_and_raises_no_alert() {
     let setup = FleetFixture::new_standalone("");
     let server = setup.start_server(1);
     update_until_confirmed(&server, &["add kept 60 A 192.0.2.1"]);
+    let path = setup.server_path(1, "state/records.jsonl");
+    let before = fs::read(&path).unwrap();
     update_until_confirmed(
         &server,
         &(0..300).map(|number| format!("add n{number} 60 TYPE1000 0x01")).collect::<Vec<_>>(),
     );
     server.stop();
-    let (path, text) = (
-        setup.server_path(1, "state/records.jsonl"),
-        fs::read(setup.server_path(1, "state/records.jsonl")).unwrap(),
-    );
-    fs::write(path, &text[..text.len() - 9]).unwrap();
+    let after = fs::read(&path).unwrap();
+    fs::write(path, [&before[..], &after[before.len()..after.len() - 9]].concat()).unwrap();
     let server = setup.start_server(1);
     update_until_confirmed(&server, &["add next 60 A 192.0.2.2"]);
     assert!(!server.admin_get("/status").contains("records.jsonl"));

@@ -2,17 +2,18 @@
 //! of it is obsolete.
 //!
 //! A change costs one append. A backup may copy the file at any time, because an incomplete last delta was
-//! never acknowledged.
+//! never acknowledged. A [`JournalMark`] reveals the loss of changes that were.
 
 use std::collections::HashMap;
 use std::fs::{self, File, Metadata};
 use std::hash::{BuildHasher, RandomState};
-use std::io::{self, BufRead, BufReader, BufWriter, Read, Write as _};
+use std::io::{self, BufRead, BufReader, BufWriter, Read, Seek, SeekFrom, Write as _};
 use std::path::Path;
 use std::time::UNIX_EPOCH;
 
 use serde::{Deserialize, Serialize};
 
+use super::journal_mark::JournalMark;
 use super::{MAX_FILE_BYTES, create_private_file, read_json, write_json};
 use steerdns_core::base::private_dir;
 use steerdns_core::dns::dynamic::delta::JournalDelta;
@@ -35,7 +36,7 @@ const LEGACY_VERSION: u32 = 1;
 /// A copy of the legacy journal from before its migration.
 const LEGACY_BACKUP_FILE: &str = "records.jsonl.before-upgrade";
 
-/// The first line of the journal file.
+/// The first line of the journal file, after the fields of its [`JournalMark`].
 #[derive(Serialize, Deserialize)]
 struct JournalHeader {
     version: u32,
@@ -67,8 +68,8 @@ pub struct StoredJournal {
     pub entry_count: usize,
     /// A message that describes the corruption, if there is any.
     pub corruption: Option<String>,
-    /// Whether the last delta is incomplete, in which case nothing may be appended.
-    pub is_torn: bool,
+    /// Whether nothing may be appended, because the last delta is incomplete or the mark is missing or outdated.
+    pub needs_rewrite: bool,
     /// Whether the file has the legacy format.
     pub is_legacy: bool,
     /// The fleet name of the server that created the file, or `None` if the file is a copy, for example from
@@ -104,6 +105,8 @@ fn replay_file(path: &Path, stored: &mut StoredJournal) -> Result<(), String> {
     }
     let mut file = BufReader::new(File::open(path).map_err(|error| error.to_string())?);
     let (mut line, mut corrupt_lines, mut replay) = (Vec::new(), Vec::new(), JournalReplay::default());
+    // `actual` describes the lines so far, and `at_mark` those up to the length in `mark`.
+    let (mut mark, mut actual, mut at_mark) = (None, JournalMark::default(), JournalMark::default());
     let mut outcome = Ok(());
     for line_number in 1.. {
         line.clear();
@@ -116,7 +119,14 @@ fn replay_file(path: &Path, stored: &mut StoredJournal) -> Result<(), String> {
             corrupt_lines.extend((line_number == 1).then_some(line_number));
             break;
         }
-        stored.is_torn = line.last() != Some(&b'\n');
+        if line_number == 1 {
+            (mark, actual) = (JournalMark::read(&line[..]), JournalMark::after_header(line.len()));
+        } else {
+            actual.add_line(&line);
+        }
+        if mark.is_some_and(|mark: JournalMark| actual.length <= mark.length) {
+            at_mark = actual;
+        }
         if let Some(header) =
             (line_number == 1).then(|| serde_json::from_slice::<JournalHeader>(&line).ok()).flatten()
         {
@@ -131,14 +141,25 @@ fn replay_file(path: &Path, stored: &mut StoredJournal) -> Result<(), String> {
             stored.creator = (header.file == file_identity(&metadata)).then_some(header.server);
             continue;
         }
-        let is_interrupted_append = stored.is_torn && line_number > 1 && line.len() < MAX_FILE_BYTES;
-        if !replay.apply_line(&line, stored) && !is_interrupted_append {
+        let is_interrupted_append =
+            line.last() != Some(&b'\n') && line_number > 1 && line.len() < MAX_FILE_BYTES;
+        if !replay.apply_line(&line, stored) && !is_interrupted_append || line_number == 1 {
             corrupt_lines.push(line_number);
         }
     }
     replay.finish(stored, &corrupt_lines);
+    stored.needs_rewrite = mark != Some(actual);
+    stored.journal.raise_head(mark.unwrap_or_default().unsaved_head);
     match corrupt_lines[..] {
-        [] => outcome,
+        [] => outcome.and(match mark {
+            Some(JournalMark { length, .. }) if actual.length < length => {
+                Err(format!("the file was truncated from {length} to {} bytes", actual.length))
+            }
+            Some(mark) if (mark.length, mark.checksum) != (at_mark.length, at_mark.checksum) => {
+                Err("the file does not match its checksum".into())
+            }
+            _ => Ok(()),
+        }),
         [only] => Err(format!("line {only} is corrupt")),
         [first, ..] => Err(format!("{} lines are corrupt, starting at line {first}", corrupt_lines.len())),
     }
@@ -189,10 +210,8 @@ impl JournalReplay {
     /// changes. A partly written last batch of changes is discarded, unless the journal has `corrupt_lines`,
     /// in which case its readable part is applied.
     fn finish(self, stored: &mut StoredJournal, corrupt_lines: &[usize]) {
-        let incomplete = self.decoder.into_incomplete();
-        stored.is_torn |= !incomplete.is_empty();
         if !corrupt_lines.is_empty() {
-            stored.journal.apply(&incomplete);
+            stored.journal.apply(&self.decoder.into_incomplete());
         }
         let mut writes: Vec<(u64, RrsetWrite)> = self.legacy_writes.into_values().collect();
         writes.sort_unstable_by_key(|(position, _)| *position);
@@ -228,28 +247,48 @@ fn file_identity(metadata: &Metadata) -> String {
 
 /// Encodes `deltas`, batches of dynamic DNS record changes, as JSON lines for the journal file. `replica` is
 /// the generator of unique IDs for this server's changes; if it is given, a first line records its next ID.
-fn encode_lines(replica: Option<DotIssuer>, deltas: &[&JournalDelta]) -> io::Result<String> {
+fn encode_lines(replica: Option<DotIssuer>, deltas: &[&JournalDelta]) -> io::Result<Vec<String>> {
     let replica = replica.map(|replica| ReplicaLine { replica: EncodedDot::new(replica.peek_dot()) });
-    let mut text = replica
-        .map(|line| serde_json::to_string(&line))
-        .transpose()?
-        .map_or_else(String::new, |line| line + "\n");
-    text.extend(deltas.iter().flat_map(|delta| encode_delta(delta)));
-    Ok(text)
+    let first = replica.map(|line| serde_json::to_string(&line)).transpose()?.map(|line| line + "\n");
+    Ok(first.into_iter().chain(deltas.iter().flat_map(|delta| encode_delta(delta))).collect())
 }
 
 /// Appends batches of dynamic DNS record changes to the existing journal file and syncs them to disk. Pass
 /// `replica`, the generator of unique IDs for this server's changes, if it is new.
+///
+/// # Errors
+/// `NotFound` and `InvalidData` mean that the file was deleted or truncated, and must be rewritten.
 pub fn append_to_journal(
     directory: &Path,
     replica: Option<DotIssuer>,
     deltas: &[&JournalDelta],
 ) -> io::Result<()> {
-    let mut file = File::options().append(true).open(directory.join(JOURNAL_FILE))?;
-    let (size, text) = (file.metadata()?.len(), encode_lines(replica, deltas)?);
-    let result = file.write_all(text.as_bytes()).and_then(|()| file.sync_data());
+    let (mut file, mut mark) = open_with_mark(directory)?;
+    let (size, lines) = (file.seek(SeekFrom::End(0))?, encode_lines(replica, deltas)?);
+    if size != mark.length {
+        return Err(io::ErrorKind::InvalidData.into());
+    }
+    let result = file.write_all(lines.concat().as_bytes()).and_then(|()| file.sync_data());
     // On failure the changes are rejected, so the next start must not find them.
-    result.inspect_err(|_| _ = file.set_len(size))
+    result.inspect_err(|_| _ = file.set_len(size))?;
+    lines.iter().for_each(|line| mark.add_line(line.as_bytes()));
+    // The changes are durable either way, and an outdated mark makes the next change rewrite the file.
+    let _ = mark.write(&mut file);
+    Ok(())
+}
+
+/// Records the `head` of a journal whose changes do not fit on the disk, so that SOA serials do not go
+/// backward after a restart.
+pub fn record_unsaved_head(directory: &Path, head: u64) -> io::Result<()> {
+    let (mut file, mark) = open_with_mark(directory)?;
+    JournalMark { unsaved_head: head, ..mark }.write(&mut file)
+}
+
+fn open_with_mark(directory: &Path) -> io::Result<(File, JournalMark)> {
+    let file = File::options().read(true).write(true).open(directory.join(JOURNAL_FILE))?;
+    // Reading from a pipe would block.
+    let mark = file.metadata()?.is_file().then(|| JournalMark::read(&file)).flatten();
+    Ok((file, mark.ok_or(io::ErrorKind::InvalidData)?))
 }
 
 /// Atomically replaces the journal of dynamic DNS records with `snapshot` (the full state) followed by the
@@ -272,11 +311,17 @@ pub fn rewrite_journal(
             server: server.into(),
             file: file_identity(&file.metadata()?),
         };
-        let mut file = BufWriter::new(file);
-        writeln!(file, "{}", serde_json::to_string(&header)?)?;
-        encode_snapshot(snapshot).try_for_each(|line| file.write_all(line.as_bytes()))?;
-        file.write_all(encode_lines(replica, deltas)?.as_bytes())?;
-        file.into_inner()?.sync_all()?;
+        let header =
+            format!("{},{}\n", JournalMark::default().encode(), &serde_json::to_string(&header)?[1..]);
+        let (mut file, mut mark) = (BufWriter::new(file), JournalMark::after_header(header.len()));
+        file.write_all(header.as_bytes())?;
+        for line in encode_snapshot(snapshot).chain(encode_lines(replica, deltas)?) {
+            mark.add_line(line.as_bytes());
+            file.write_all(line.as_bytes())?;
+        }
+        let mut file = file.into_inner()?;
+        mark.write(&mut file)?;
+        file.sync_all()?;
         fs::rename(&temp_path, directory.join(JOURNAL_FILE))
     };
     write().inspect_err(|_| _ = fs::remove_file(&temp_path))?;

@@ -14,6 +14,7 @@ mod fleet;
 mod history;
 mod history_tail;
 mod journal;
+mod journal_mark;
 mod lock;
 mod memberships;
 mod mtime;
@@ -60,7 +61,7 @@ pub use history::{HISTORY_DIR, MAX_HISTORY_BYTES, append_history, read_history_p
 pub use history_tail::HistoryTail;
 pub use journal::{
     JOURNAL_FILE, StoredJournal, append_to_journal, back_up_legacy_journal, random_replica_seed,
-    read_head_limit, read_journal, rewrite_journal, write_head_limit,
+    read_head_limit, read_journal, record_unsaved_head, rewrite_journal, write_head_limit,
 };
 pub use lock::{StateDirInUse, StateDirLock};
 pub use memberships::{MEMBERSHIPS_FILE, read_memberships, write_memberships};

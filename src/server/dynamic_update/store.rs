@@ -77,7 +77,7 @@ impl JournalStore {
             exists,
             entry_count: stored,
             corruption: damage,
-            is_torn,
+            needs_rewrite,
             is_legacy,
             creator,
             replica,
@@ -114,7 +114,7 @@ impl JournalStore {
         }
         let (has_imported, now) = (import_legacy_challenges(directory, &mut journal), Instant::now());
         let needs_rewrite =
-            is_missing || is_torn || has_imported || (exists || damage.is_some()) && !is_intact;
+            needs_rewrite || is_missing || has_imported || (exists || damage.is_some()) && !is_intact;
         let mut store = JournalStore {
             entries_until_compaction: (2 * journal.entry_count() + COMPACTION_SLACK).saturating_sub(stored),
             journal: Arc::new(Mutex::new(journal)),
@@ -162,18 +162,22 @@ impl JournalStore {
         let result = match self.rewrite_at {
             None if deltas.is_empty() => return true,
             None => match self.append_deltas(deltas) {
-                Err(error) if error.kind() == io::ErrorKind::NotFound => self.rewrite_file(deltas),
+                Err(error)
+                    if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::InvalidData) =>
+                {
+                    self.rewrite_file(deltas)
+                }
                 added => added,
             },
             Some(retry_at) if started_at < retry_at => {
-                self.abandon_replica();
+                self.handle_failed_write();
                 return false;
             }
             Some(_) => self.rewrite_file(deltas),
         };
         match result {
             Ok(()) => self.reserve_head(deltas),
-            Err(_) => self.abandon_replica(),
+            Err(_) => self.handle_failed_write(),
         }
         self.entries_until_compaction = self
             .entries_until_compaction
@@ -189,7 +193,7 @@ impl JournalStore {
             {
                 tracing::error!(
                     target: "steerdns::server::writing::store",
-                    "failed to write `{JOURNAL_FILE}`: {error}; rejecting record changes until writes succeed"
+                    "failed to write `{JOURNAL_FILE}`: {error}; this nameserver rejects updates until writes succeed"
                 );
             }
             _ => {}
@@ -248,6 +252,13 @@ impl JournalStore {
         (self.entries_until_compaction, self.stored_replica) =
             (snapshot.storage_weight() + COMPACTION_SLACK, replica);
         Ok(())
+    }
+
+    fn handle_failed_write(&mut self) {
+        self.abandon_replica();
+        // The peers' changes are served anyway. The caller reports the failure.
+        let head = lock_ignore_poison(&self.journal).head();
+        let _ = state::record_unsaved_head(&self.directory, head);
     }
 
     /// Switches to a new replica ID (the identity under which this server numbers its record changes) if a
