@@ -3,6 +3,7 @@
 use std::fmt::Write as _;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
+use std::thread;
 use std::time::Duration;
 
 use serde_json::{Value, json};
@@ -10,6 +11,7 @@ use steerdns_core::observability::alert::message::format_rfc3339;
 use steerdns_io::clock::unix_now;
 
 use crate::dashboard_actions::{OPERATE_TOKEN, submit_form};
+use crate::server::handover::replace;
 use crate::support::dns_client::TestQuery;
 use crate::support::fixture::{SERVICES_TOML, SINGAPORE, ServerFixture, fetch_status, resolve_play};
 use crate::support::inventory::{FRANKFURT_NODE, MockNodes, node_addresses, write_inventory_clusters};
@@ -137,6 +139,68 @@ fn commands_replicate_to_all_nameservers_including_one_that_was_offline() {
     fleet.wait_for_answers(&["192.0.2.11"]);
     let overrides = fleet.servers[0].cli_stdout(&["overrides"]);
     assert!(overrides.starts_with("sin/sin-2  drain  expires in 1h59m"), "{overrides}");
+}
+
+#[test]
+fn drains_that_are_confirmed_during_a_handover_reach_the_fleet() {
+    let mut fleet = TestFleet::start(2, "");
+    fleet.servers.drain(..).for_each(|server| assert!(server.stop().success()));
+    let nodes: Vec<String> = (1..=40).map(|number| format!("sin-{number}")).collect();
+    let nodes: Vec<&str> = nodes.iter().map(String::as_str).collect();
+    let clusters = fleet.fixture.clusters_toml(&nodes, "").replace("192.0.2.1", "192.0.2.");
+    fleet.fixture.write_file("zones/clusters.toml", &clusters.replace("100ms", "1s"));
+    // A handover requires a fixed port.
+    let config = std::fs::read_to_string(fleet.config_path(2)).unwrap();
+    fleet
+        .fixture
+        .write_file("ns2/steerdns.toml", &config.replacen("127.0.0.1:0", &free_port().to_string(), 1));
+    fleet.servers = (1..=2).map(|number| ServerProcess::start(&fleet.config_path(number))).collect();
+    fleet.wait_until_converged();
+    let (ns1, ns2) = (&fleet.servers[0], &fleet.servers[1]);
+    let drain = |node: &str| ns2.run_cli(&["drain", node, "--reason", "disk"]).status.success();
+    // Requests queue up while neither process accepts them, and the new one finds them before it has joined.
+    let (_new_process, confirmed) = thread::scope(|scope| {
+        let (handover, mut drains) = (scope.spawn(|| replace(ns2)), Vec::new());
+        for node in nodes.iter().take_while(|_| !handover.is_finished()) {
+            drains.push(scope.spawn(move || drain(node).then_some(*node)));
+            thread::sleep(Duration::from_millis(30));
+        }
+        let confirmed: Vec<&str> = drains.into_iter().filter_map(|drain| drain.join().unwrap()).collect();
+        (handover.join().unwrap(), confirmed)
+    });
+    assert!(!confirmed.is_empty());
+    let overrides = || fetch_status(ns1)["overrides"].to_string();
+    let has_all = || {
+        let overrides = overrides();
+        confirmed.iter().all(|node| overrides.contains(&format!("\"sin/{node}\"")))
+    };
+    wait_until_with_details(&format!("ns1 has the drains of {confirmed:?}"), has_all, overrides);
+}
+
+/// Only Linux has more than one IPv4 loopback address by default.
+#[cfg(target_os = "linux")]
+#[test]
+fn member_that_is_listed_in_its_own_peers_logs_no_warning() {
+    let mut fleet = TestFleet::start(1, "");
+    assert!(fleet.servers.pop().unwrap().stop().success());
+    // The kernel dials this address from 127.0.0.1.
+    let address = format!("\"127.0.0.2:{}\"", fleet.fleet_addrs[0].port());
+    let config = std::fs::read_to_string(fleet.config_path(1)).unwrap();
+    let listen = format!("\"{}\"", fleet.fleet_addrs[0]);
+    let config = config.replace(&listen, &format!("{address}\npeers = [{address}]"));
+    fleet.fixture.write_file("ns1/steerdns.toml", &config);
+    let sync_path = fleet.fixture.path("ns1/state/fleet-sync.json");
+    let _ = std::fs::remove_file(&sync_path);
+    let server = ServerProcess::start(&fleet.config_path(1));
+    wait_until("the server has dialed itself", || {
+        let sync = serde_json::from_slice::<Value>(&std::fs::read(&sync_path).unwrap_or_default());
+        sync.is_ok_and(|sync| sync["has_reached_all_peers"] == true)
+    });
+    let messages = server.log_messages();
+    assert!(
+        !messages.iter().any(|message| message.starts_with("closed a fleet connection")),
+        "{messages:#?}"
+    );
 }
 
 #[test]

@@ -172,6 +172,23 @@ fn an_override_of_all_nodes_prints_a_warning() {
 }
 
 #[test]
+fn down_on_the_only_cluster_of_a_rule_warns_that_its_clients_get_no_answer() {
+    let fixture = ServerFixture::new();
+    let rule = "[[service.play.rule]]\nfrom.prefix = [\"11.16.1.0/24\"]\nonly = [\"fra\"]\n";
+    let service = SERVICES_TOML.replace("policy = \"everywhere\"\n", "");
+    fixture.write_file("zones/live.example.com.toml", &(service + rule));
+    let server = fixture.start_warm_server();
+    let warning = "some clients of play.live.example.com. get no usable answer";
+    let message = server.cli_stdout(&[&["down", "sin"], &BY_ANA[..]].concat());
+    assert!(!message.contains(warning), "{message}");
+    server.cli_stdout(&["clear", "sin"]);
+    let message = server.cli_stdout(&[&["down", "fra"], &BY_ANA[..]].concat());
+    assert!(message.contains(warning) && !message.contains("\nclients move to"), "{message}");
+    assert_eq!(resolve_play(&server, "11.16.1.0/24"), [""; 0]);
+    wait_until("an alert is raised", || fetch_status(&server)["alerts"].to_string().contains("NamesDown"));
+}
+
+#[test]
 fn draining_the_last_undrained_cluster_succeeds_with_a_warning() {
     let fixture = ServerFixture::new();
     let server = fixture.start_warm_server();

@@ -358,3 +358,22 @@ fn status_check_exits_like_a_monitoring_plugin() {
     assert!(serde_json::from_str::<Value>(&stdout(&output)).unwrap()["wrong"].is_array());
     assert_eq!(server.run_cli(&["status"]).status.code(), Some(0), "the flag is opt-in");
 }
+
+#[test]
+fn a_hold_down_that_has_ended_is_not_shown_for_a_node_that_stays_down() {
+    let mut fixture = ServerFixture::new();
+    let clusters = fixture.clusters_toml(&["sin-1", "sin-2"], "");
+    fixture.write_file("zones/clusters.toml", &clusters.replace("rise = 3", "rise = 3\nhold_down = \"2s\""));
+    let server = fixture.start_warm_server();
+    fixture.backends[0].close();
+    wait_for_verdict(&server, "sin-1", "down");
+    fixture.backends[0].open();
+    wait_for_verdict(&server, "sin-1", "up");
+    fixture.backends[0].close();
+    wait_for_verdict(&server, "sin-1", "down");
+    let target = || fetch_status(&server)["clusters"][1]["targets"][0].clone();
+    assert_eq!(target()["relapses"], 1, "{}", target());
+    wait_until("the hold-down is no longer shown", || target()["held_down_for_s"].is_null());
+    let explanation = server.cli_stdout(&EXPLAIN[..4]);
+    assert!(explanation.contains("sin-1") && !explanation.contains("hold-down"), "{explanation}");
+}
