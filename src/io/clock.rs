@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use steerdns_core::base::time::ClockReading;
+use steerdns_core::base::time::CurrentTime;
 pub use steerdns_core::base::time::duration_to_millis;
 
 /// Returns the time since the Unix epoch by the system clock, or zero if the clock is set before 1970.
@@ -12,6 +12,6 @@ pub fn unix_now() -> Duration {
 }
 
 /// Reads the monotonic clock and the system clock.
-pub fn read_clocks() -> ClockReading {
-    ClockReading { instant: Instant::now(), unix_time: unix_now() }
+pub fn read_clocks() -> CurrentTime {
+    CurrentTime { instant: Instant::now(), unix_time: unix_now() }
 }

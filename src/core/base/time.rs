@@ -4,14 +4,14 @@ use std::time::{Duration, Instant};
 
 /// One moment on both of a server's clocks.
 #[derive(Clone, Copy, Debug)]
-pub struct ClockReading {
+pub struct CurrentTime {
     /// The monotonic clock.
     pub instant: Instant,
     /// The wall clock, which can be wrong and can step.
     pub unix_time: Duration,
 }
 
-impl ClockReading {
+impl CurrentTime {
     pub(crate) fn unix_ms(self) -> u64 {
         duration_to_millis(self.unix_time)
     }

@@ -43,7 +43,7 @@ use crate::traffic::balancer::lock_quality;
 use steerdns_config::server::fleet as files;
 use steerdns_core::authority::plan::Plan;
 use steerdns_core::base::lock::lock_ignore_poison;
-use steerdns_core::base::time::ClockReading;
+use steerdns_core::base::time::CurrentTime;
 use steerdns_core::fleet::gossip_entry::GossipPriority;
 use steerdns_core::fleet::join_state::FleetFault;
 use steerdns_core::fleet::local::{
@@ -361,7 +361,7 @@ impl Fleet {
     }
 
     /// Passes an event to the member, and performs the resulting actions.
-    pub(crate) fn update<T>(&self, event: impl FnOnce(&mut LocalMember, ClockReading) -> T) -> T {
+    pub(crate) fn update<T>(&self, event: impl FnOnce(&mut LocalMember, CurrentTime) -> T) -> T {
         let _in_order = lock_ignore_poison(&self.action_lock);
         let mut member = self.member();
         let result = event(&mut member, read_clocks());

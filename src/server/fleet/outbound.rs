@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use super::{Fleet, POLL_INTERVAL};
 use steerdns_config::text::wording::format_list;
-use steerdns_core::base::time::ClockReading;
+use steerdns_core::base::time::CurrentTime;
 use steerdns_core::dns::dynamic::confirmation::REPLICATION_TIMEOUT;
 use steerdns_core::dns::wire::name::Name;
 use steerdns_core::fleet::commands::FleetCommand;
@@ -157,7 +157,7 @@ impl<'f> CommandGuard<'f> {
         self,
         who: &str,
         reason: &str,
-        issue: impl FnOnce(&mut LocalMember, CommandIssuer<'_>, ClockReading) -> Vec<String>,
+        issue: impl FnOnce(&mut LocalMember, CommandIssuer<'_>, CurrentTime) -> Vec<String>,
     ) -> (&'f Fleet, Vec<String>) {
         let (fleet, credentials) = (self.fleet, self.fleet.credentials());
         let (subjects, commands) = fleet.update(|member, time| {

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use super::{FleetAction, LocalMember, PERSIST_INTERVAL, to_json};
-use crate::base::time::ClockReading;
+use crate::base::time::CurrentTime;
 use crate::fleet::clock_report::{CLOCK_REPORT_PREFIX, ClockReport};
 use crate::fleet::gossip_entry::GossipPriority;
 
@@ -17,7 +17,7 @@ const MAX_REPORTED_CLOCK: u64 = u64::MAX / 2;
 
 /// If the wall clock was set back, continues from the `stored` clock, and skips the stamps that were issued after
 /// it was saved.
-pub(super) fn initial_clock(stored: u64, time: ClockReading) -> u64 {
+pub(super) fn initial_clock(stored: u64, time: CurrentTime) -> u64 {
     let margin = u64::try_from(2 * PERSIST_INTERVAL.as_micros()).unwrap_or(u64::MAX);
     if time.unix_micros() >= stored { time.unix_micros() } else { stored.saturating_add(margin) }
 }
@@ -33,7 +33,7 @@ impl LocalMember {
     ///
     /// It follows the median of the members' wall clocks. Otherwise, a command from a member whose clock is
     /// hours ahead would outrank all others for hours.
-    pub fn next_command_clock(&mut self, time: ClockReading) -> u64 {
+    pub fn next_command_clock(&mut self, time: CurrentTime) -> u64 {
         let alive = self.peers.iter().filter(|(_, peer)| peer.is_alive(time.instant));
         let mut offsets_ms: Vec<i64> = alive.map(|(_, peer)| peer.clock_offset_ms).chain([0]).collect();
         offsets_ms.sort_unstable();
@@ -43,12 +43,12 @@ impl LocalMember {
         *max_clock
     }
 
-    pub(super) fn next_stamp(&mut self, time: ClockReading) -> u64 {
+    pub(super) fn next_stamp(&mut self, time: CurrentTime) -> u64 {
         self.clock = time.unix_micros().max(self.clock.saturating_add(1));
         self.clock
     }
 
-    pub(super) fn publish_clock_reports(&mut self, time: ClockReading) {
+    pub(super) fn publish_clock_reports(&mut self, time: CurrentTime) {
         let reports: Vec<(String, ClockReport)> = self
             .peers
             .iter()

@@ -13,7 +13,7 @@ use crate::authority::plan::Plan;
 use crate::authority::snapshot::{Snapshot, TargetState};
 use crate::base::metrics::{self, Exposition};
 use crate::base::text::format_list;
-use crate::base::time::ClockReading;
+use crate::base::time::CurrentTime;
 use crate::dns::wire::digest::stable_digest;
 use crate::fleet::gossip_entry::GossipPriority;
 use crate::fleet::member_state::{MemberSummary, SUMMARY_KEY};
@@ -120,7 +120,7 @@ fn verdicts_digest(snapshot: &Snapshot) -> u64 {
 
 impl LocalMember {
     /// Publishes what this server serves, so that peers can detect differences.
-    pub fn publish_summary(&mut self, snapshot: &Snapshot, mut inputs: SummaryInputs, time: ClockReading) {
+    pub fn publish_summary(&mut self, snapshot: &Snapshot, mut inputs: SummaryInputs, time: CurrentTime) {
         let plan = &snapshot.plan;
         inputs.geoip_checksums.sort_unstable();
         let serials =
@@ -198,7 +198,7 @@ impl LocalMember {
     }
 
     /// Returns the conditions about unreachable members, and about differences that have lasted too long.
-    pub fn alert_conditions(&mut self, digests: &RecordDigests, time: ClockReading) -> Vec<AlertCondition> {
+    pub fn alert_conditions(&mut self, digests: &RecordDigests, time: CurrentTime) -> Vec<AlertCondition> {
         let (now, mut conditions) = (time.instant, Vec::new());
         let mut report = |kind, label, age: Duration, summary: String| {
             conditions.push(AlertCondition {

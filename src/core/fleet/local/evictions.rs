@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use super::{LocalMember, to_json};
-use crate::base::time::ClockReading;
+use crate::base::time::CurrentTime;
 use crate::fleet::gossip_entry::GossipPriority;
 use crate::fleet::member_state::{EVICTIONS_KEY, ROTATION_KEY};
 use crate::observability::eviction::claim::{EvictionClaims, FleetEvictions, PeerEvictions};
@@ -33,12 +33,12 @@ impl LocalMember {
     }
 
     /// Publishes this server's queries and answers about the nodes that the fleet is about to evict.
-    pub fn publish_rotation_report(&mut self, report: &RotationReport, time: ClockReading) {
+    pub fn publish_rotation_report(&mut self, report: &RotationReport, time: CurrentTime) {
         self.publish_if_changed(ROTATION_KEY, &to_json(report), GossipPriority::Immediate, time);
     }
 
     /// Publishes the newest of `claims`.
-    pub fn publish_evictions(&mut self, claims: &EvictionClaims, time: ClockReading) {
+    pub fn publish_evictions(&mut self, claims: &EvictionClaims, time: CurrentTime) {
         let mut newest: Vec<_> = claims.iter().collect();
         newest.sort_by_key(|(_, claim)| Reverse(claim.id));
         newest.truncate(MAX_PUBLISHED_CLAIMS);

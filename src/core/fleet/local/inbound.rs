@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::outbound::{CommandIssuer, override_command};
 use super::{FleetAction, LocalMember};
 use crate::authority::snapshot::Snapshot;
-use crate::base::time::{ClockReading, duration_to_millis};
+use crate::base::time::{CurrentTime, duration_to_millis};
 use crate::dns::dynamic::rrset_write::{ChallengeLease, ChangeAuthor, RrsetWrite};
 use crate::dns::wire::name::Name;
 use crate::fleet::command_store::MergeOutcome;
@@ -54,7 +54,7 @@ impl LocalMember {
         snapshot: &Snapshot,
         signer: &dyn MemberSigner,
         verifier: &dyn MemberVerifier,
-        time: ClockReading,
+        time: CurrentTime,
     ) -> Vec<CommandEnvelope> {
         // A command that fails verification is from another fleet, and so are the overrides.
         let mut is_same_fleet = true;
@@ -78,7 +78,7 @@ impl LocalMember {
     pub fn next_command(
         &mut self,
         verifier: &dyn MemberVerifier,
-        time: ClockReading,
+        time: CurrentTime,
     ) -> Option<ReceivedCommand> {
         loop {
             let text = self.received_commands.pop_front()?;
@@ -102,7 +102,7 @@ impl LocalMember {
 
     /// Republishes a received command, which peers take to mean that it is in effect here. The caller must then
     /// persist [`LocalMember::commands_to_store`].
-    pub fn confirm_command(&mut self, signed: &SignedCommand, time: ClockReading) {
+    pub fn confirm_command(&mut self, signed: &SignedCommand, time: CurrentTime) {
         self.running_imports = self.running_imports.saturating_sub(1);
         self.publish_command(signed, time);
     }
@@ -111,7 +111,7 @@ impl LocalMember {
     pub fn command_effect(
         &self,
         envelope: &CommandEnvelope,
-        time: ClockReading,
+        time: CurrentTime,
     ) -> Result<CommandEffect, String> {
         let offset_ms = self.peers.get(&envelope.author).map_or(0, |author| author.clock_offset_ms);
         let remaining = |until_ms: u64| envelope.remaining_time(until_ms, time.unix_ms(), offset_ms);
@@ -197,7 +197,7 @@ impl LocalMember {
 
     /// Overrides and commands are saved in separate files, so a crash or a full disk can leave a fleet-wide
     /// override without its command. Unless another member has that, it would stay local.
-    fn reissue_if_lost(&mut self, runtime: &RuntimeOverride, issuer: CommandIssuer<'_>, time: ClockReading) {
+    fn reissue_if_lost(&mut self, runtime: &RuntimeOverride, issuer: CommandIssuer<'_>, time: CurrentTime) {
         let Some(stamp) = &runtime.stamp else { return };
         let command = override_command(runtime, time);
         let stored = self.commands.command_for(&command.subject());

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{FleetAction, LocalMember};
-use crate::base::time::ClockReading;
+use crate::base::time::CurrentTime;
 use crate::fleet::gossip_entry::GossipPriority;
 use crate::health::quality::ReportedLoad;
 use crate::health::quorum::PROBERS_PER_REGION;
@@ -20,14 +20,14 @@ const LOAD_CHANGE_THRESHOLD: f64 = 0.03;
 
 impl LocalMember {
     /// `used` is the fraction of the node's capacity in use.
-    pub fn publish_load(&mut self, cluster: &str, node: &str, used: f64, time: ClockReading) {
+    pub fn publish_load(&mut self, cluster: &str, node: &str, used: f64, time: CurrentTime) {
         let value = format!("{used} {}", time.unix_ms());
         self.publish(&format!("{LOAD_PREFIX}{cluster}/{node}"), &value, GossipPriority::Normal, time);
     }
 
     /// Publishes the loads that health checks read, unless the region is so small that each member probes every
     /// node itself.
-    pub fn publish_probed_loads(&mut self, loads: &[ReportedLoad], time: ClockReading) {
+    pub fn publish_probed_loads(&mut self, loads: &[ReportedLoad], time: CurrentTime) {
         if self.quorum.region_probers.len() <= PROBERS_PER_REGION {
             return;
         }
@@ -49,7 +49,7 @@ impl LocalMember {
         owner: &str,
         node: &str,
         value: &str,
-        time: ClockReading,
+        time: CurrentTime,
     ) -> Option<FleetAction> {
         let ((cluster, node), (used, reported_ms)) = (node.split_once('/')?, value.split_once(' ')?);
         let (used, reported_ms): (f64, u64) = (used.parse().ok()?, reported_ms.parse().ok()?);

@@ -33,7 +33,7 @@ use super::member_state::{LINKS_KEY, MemberSummary, split_gossip_key};
 use super::members::{CERTIFICATE_KEY, FleetMember, HEARTBEAT_KEY, MemberTable};
 use super::notifications::{PeerReports, TURN_INTERVAL};
 use super::signing::{Base64Bytes, MemberVerifier};
-use crate::base::time::ClockReading;
+use crate::base::time::CurrentTime;
 use crate::health::quorum::Quorum;
 
 /// How often a member sends a heartbeat.
@@ -168,7 +168,7 @@ impl LocalMember {
         settings: MemberSettings,
         stored: StoredFleetState,
         stored_sync: StoredFleetSync,
-        time: ClockReading,
+        time: CurrentTime,
     ) -> LocalMember {
         let mut peers = MemberTable::default();
         for (name, certificate) in &stored.members {
@@ -228,14 +228,14 @@ impl LocalMember {
     }
 
     /// Publishes this server's region.
-    pub fn publish_region(&mut self, time: ClockReading) {
+    pub fn publish_region(&mut self, time: CurrentTime) {
         let region = Arc::clone(&self.settings.region);
         self.publish(REGION_KEY, &region, GossipPriority::Normal, time);
     }
 
     /// Does the work that is due every [`HEARTBEAT_INTERVAL`]. `generation` is that of the running gossip engine,
     /// and `upgraded` is stored as [`StoredFleetState::upgraded`].
-    pub fn send_heartbeat(&mut self, generation: u64, upgraded: &BTreeSet<Arc<str>>, time: ClockReading) {
+    pub fn send_heartbeat(&mut self, generation: u64, upgraded: &BTreeSet<Arc<str>>, time: CurrentTime) {
         self.publish(HEARTBEAT_KEY, &time.unix_ms().to_string(), GossipPriority::Immediate, time);
         self.publish_clock_reports(time);
         self.recover_clock(generation, time.instant);
@@ -253,7 +253,7 @@ impl LocalMember {
     }
 
     /// Handles a value that its owner pushed directly.
-    pub fn receive_pushed(&mut self, entry: &GossipEntry, verifier: &dyn MemberVerifier, time: ClockReading) {
+    pub fn receive_pushed(&mut self, entry: &GossipEntry, verifier: &dyn MemberVerifier, time: CurrentTime) {
         let Some((key, value)) = self.peers.receive_entry(verifier, entry, time.unix_ms(), time.instant)
         else {
             return;
@@ -284,7 +284,7 @@ impl LocalMember {
         &mut self,
         entry: &GossipEntry,
         verifier: &dyn MemberVerifier,
-        time: ClockReading,
+        time: CurrentTime,
     ) {
         self.receive_pushed(entry, verifier, time);
         self.peers.track_backlog(entry);

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use super::{COMMAND_PREFIX, LocalMember};
 use crate::base::text::format_list;
-use crate::base::time::{ClockReading, duration_to_millis};
+use crate::base::time::{CurrentTime, duration_to_millis};
 use crate::dns::wire::name::Name;
 use crate::dns::zone::acme_challenge::ChallengeToken;
 use crate::fleet::commands::{CommandEnvelope, FleetCommand, SignedCommand};
@@ -37,7 +37,7 @@ pub(super) fn has_command(peer: &FleetMember, signed: &SignedCommand) -> bool {
 }
 
 /// Returns the command that sets `runtime` on other members.
-pub(super) fn override_command(runtime: &RuntimeOverride, time: ClockReading) -> FleetCommand {
+pub(super) fn override_command(runtime: &RuntimeOverride, time: CurrentTime) -> FleetCommand {
     let (target, verdict) = (runtime.target.to_string(), runtime.kind.keyword().into());
     let addresses = runtime.addresses.clone();
     let end_ms = |from: Instant, from_ms: u64| {
@@ -65,7 +65,7 @@ pub(super) fn override_command(runtime: &RuntimeOverride, time: ClockReading) ->
 impl LocalMember {
     /// Makes an override fleet-wide. Call this before applying `change`, and apply no other command until it has
     /// been issued.
-    pub fn stamp_override(&mut self, change: &mut OverrideChange, time: ClockReading) {
+    pub fn stamp_override(&mut self, change: &mut OverrideChange, time: CurrentTime) {
         if let OverrideChange::Set(runtime) = change {
             let clock = self.next_command_clock(time);
             runtime.stamp = Some(FleetStamp { clock, author: Arc::clone(&self.settings.name) });
@@ -77,7 +77,7 @@ impl LocalMember {
         &mut self,
         change: &OverrideChange,
         issuer: CommandIssuer<'_>,
-        time: ClockReading,
+        time: CurrentTime,
     ) -> Vec<String> {
         match change {
             OverrideChange::Set(runtime) => {
@@ -101,7 +101,7 @@ impl LocalMember {
         owner: &Name,
         tokens: &[ChallengeToken],
         issuer: CommandIssuer<'_>,
-        time: ClockReading,
+        time: CurrentTime,
     ) -> Vec<String> {
         let name = owner.to_string();
         let challenge = |rdata, until_ms, unless_removed_ms, client| FleetCommand::AcmeChallenge {
@@ -141,14 +141,14 @@ impl LocalMember {
         &mut self,
         command: FleetCommand,
         issuer: CommandIssuer<'_>,
-        time: ClockReading,
+        time: CurrentTime,
     ) -> String {
         let clock = self.next_command_clock(time);
         self.issue_at(command, clock, issuer, time)
     }
 
     /// Prunes the commands that ended long ago, and returns the others in wire form.
-    pub fn commands_to_store(&mut self, time: ClockReading) -> Vec<Arc<str>> {
+    pub fn commands_to_store(&mut self, time: CurrentTime) -> Vec<Arc<str>> {
         self.commands.prune_ended(time.unix_time);
         self.commands.commands().map(|signed| Arc::clone(&signed.wire_json)).collect()
     }
@@ -164,7 +164,7 @@ impl LocalMember {
 
     /// Returns the peers that have not confirmed `runtime`, or none if it is local. Unreachable peers count,
     /// because they may still answer queries.
-    pub fn peers_without_override(&self, runtime: &RuntimeOverride, time: ClockReading) -> Vec<Arc<str>> {
+    pub fn peers_without_override(&self, runtime: &RuntimeOverride, time: CurrentTime) -> Vec<Arc<str>> {
         let Some(stamp) = &runtime.stamp else { return Vec::new() };
         // An override takes effect here before its command replaces the previous one for the subject.
         let signed = self.commands.command_for(&override_command(runtime, time).subject());
@@ -175,7 +175,7 @@ impl LocalMember {
     }
 
     /// Returns whether a later command has replaced or cleared `runtime`.
-    pub fn is_superseded(&self, runtime: &RuntimeOverride, time: ClockReading) -> bool {
+    pub fn is_superseded(&self, runtime: &RuntimeOverride, time: CurrentTime) -> bool {
         let stored = self.commands.command_for(&override_command(runtime, time).subject());
         stored
             .zip(runtime.stamp.as_ref())
@@ -188,7 +188,7 @@ impl LocalMember {
         &mut self,
         ended: &RuntimeOverride,
         issuer: CommandIssuer<'_>,
-        time: ClockReading,
+        time: CurrentTime,
     ) -> Option<String> {
         let command = FleetCommand::clear_override(ended.target.to_string(), ended.identity().start_unix_ms);
         // The lowest clock that outranks the override, so that a new override of the same name wins.
@@ -220,7 +220,7 @@ impl LocalMember {
     }
 
     /// Spreads a command, and confirms to peers that it is in effect here.
-    pub(super) fn publish_command(&mut self, signed: &SignedCommand, time: ClockReading) {
+    pub(super) fn publish_command(&mut self, signed: &SignedCommand, time: CurrentTime) {
         // A new member learns thousands of commands at once. Those can go by ordinary gossip.
         let is_recent =
             time.unix_ms().abs_diff(signed.envelope.at_ms) <= duration_to_millis(DIRECT_SEND_MAX_AGE);
@@ -238,7 +238,7 @@ impl LocalMember {
         command: FleetCommand,
         clock: u64,
         issuer: CommandIssuer<'_>,
-        time: ClockReading,
+        time: CurrentTime,
     ) -> SignedCommand {
         let subject = command.subject();
         let previous = self.commands.command_for(&subject);
@@ -262,7 +262,7 @@ impl LocalMember {
         command: FleetCommand,
         clock: u64,
         issuer: CommandIssuer<'_>,
-        time: ClockReading,
+        time: CurrentTime,
     ) -> String {
         let signed = self.sign_command(command, clock, issuer, time);
         self.commands.merge_command(signed.clone());

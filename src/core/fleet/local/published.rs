@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{DNSSEC_KEY_PREFIX, FleetAction, LocalMember, StampedValue};
-use crate::base::time::ClockReading;
+use crate::base::time::CurrentTime;
 use crate::fleet::gossip_entry::GossipPriority;
 use crate::fleet::member_state::{FAILBACK_KEY_PREFIX, LATENCY_KEY_PREFIX, VOTES_KEY_PREFIX};
 
@@ -52,7 +52,7 @@ impl PublishedValues {
 
 impl LocalMember {
     /// Gossips `value` to all peers.
-    pub fn publish(&mut self, key: &str, value: &str, priority: GossipPriority, time: ClockReading) {
+    pub fn publish(&mut self, key: &str, value: &str, priority: GossipPriority, time: CurrentTime) {
         let stamp = self.next_stamp(time);
         self.actions.push(FleetAction::Publish(StampedValue {
             key: key.into(),
@@ -68,7 +68,7 @@ impl LocalMember {
         key: &str,
         value: &str,
         priority: GossipPriority,
-        time: ClockReading,
+        time: CurrentTime,
     ) {
         if self.published.record(key, value) {
             self.publish(key, value, priority, time);
@@ -76,7 +76,7 @@ impl LocalMember {
     }
 
     /// Retracts each published key that starts with `prefix`, unless `exists` accepts the rest of the key.
-    pub fn retract_stale(&mut self, prefix: &str, exists: impl Fn(&str) -> bool, time: ClockReading) {
+    pub fn retract_stale(&mut self, prefix: &str, exists: impl Fn(&str) -> bool, time: CurrentTime) {
         for key in self.published.stale_keys(prefix, exists) {
             self.publish(&key, TOMBSTONE, GossipPriority::High, time);
             self.published.0.remove(&key);

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::{DNSSEC_KEY_PREFIX, LocalMember, to_json};
 use crate::authority::snapshot::Snapshot;
 use crate::base::text::format_list;
-use crate::base::time::ClockReading;
+use crate::base::time::CurrentTime;
 use crate::dns::wire::name::Name;
 use crate::fleet::gossip_entry::GossipPriority;
 use crate::fleet::key_election::{
@@ -119,7 +119,7 @@ impl LocalMember {
     pub fn propose_sync_state(
         &mut self,
         inputs: &SyncInputs<'_>,
-        time: ClockReading,
+        time: CurrentTime,
     ) -> Option<StoredFleetSync> {
         let (survey, claim) = (self.survey_election(inputs, time.instant), self.next_stamp(time));
         let voters = survey.peers.iter().filter(|peer| peer.supports_voting);
@@ -140,7 +140,7 @@ impl LocalMember {
         &mut self,
         saved: Option<StoredFleetSync>,
         inputs: &SyncInputs<'_>,
-        time: ClockReading,
+        time: CurrentTime,
     ) {
         let survey = self.survey_election(inputs, time.instant);
         if let Some(saved) = saved {

@@ -7,7 +7,7 @@ use std::time::Instant;
 use super::{LocalMember, REGION_KEY};
 use crate::authority::plan::Plan;
 use crate::authority::snapshot::Snapshot;
-use crate::base::time::ClockReading;
+use crate::base::time::CurrentTime;
 use crate::fleet::gossip_entry::GossipPriority;
 use crate::fleet::member_state::{
     FAILBACK_KEY_PREFIX, LATENCY_KEY_PREFIX, VOTES_KEY_PREFIX, encode_failback_values,
@@ -31,7 +31,7 @@ pub(super) struct PublishedVotes {
 
 impl LocalMember {
     /// Publishes what has changed since the last call: votes, failback states, and isolation.
-    pub fn publish_votes(&mut self, snapshot: &Arc<Snapshot>, time: ClockReading) {
+    pub fn publish_votes(&mut self, snapshot: &Arc<Snapshot>, time: CurrentTime) {
         let last = self.published_votes.snapshot.replace(Arc::clone(snapshot));
         if last.as_ref().is_some_and(|last| Arc::ptr_eq(last, snapshot)) {
             return;
@@ -96,7 +96,7 @@ impl LocalMember {
         })
     }
 
-    fn publish_failbacks(&mut self, failbacks: &FailbackRecords, time: ClockReading) {
+    fn publish_failbacks(&mut self, failbacks: &FailbackRecords, time: CurrentTime) {
         let values = encode_failback_values(failbacks);
         // Clusters that are no longer configured as `manual` have no failback state.
         self.retract_stale(FAILBACK_KEY_PREFIX, |cluster| values.contains_key(cluster), time);
@@ -110,7 +110,7 @@ impl LocalMember {
         }
     }
 
-    fn retract_removed_clusters(&mut self, plan: &Plan, time: ClockReading) {
+    fn retract_removed_clusters(&mut self, plan: &Plan, time: CurrentTime) {
         let keys: HashSet<&str> = plan.inventory.clusters.iter().map(|cluster| &*cluster.key).collect();
         let exists = |cluster: &str| keys.contains(cluster);
         self.published_votes.fingerprints.clear();
@@ -145,7 +145,7 @@ impl LocalMember {
         &mut self,
         snapshot: &Snapshot,
         local_paths: &[PathQualityByFamily],
-        time: ClockReading,
+        time: CurrentTime,
     ) -> Vec<Vec<PathQualityByFamily>> {
         let plan = &snapshot.plan;
         for (cluster, paths) in plan.inventory.clusters.iter().zip(local_paths) {

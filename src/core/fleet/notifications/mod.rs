@@ -23,7 +23,7 @@ pub use self::peer_deliveries::PeerReports;
 use self::sent::NotificationLog;
 pub(crate) use self::takeover::TURN_INTERVAL;
 use self::takeover::TakeoverTimer;
-use crate::base::time::ClockReading;
+use crate::base::time::CurrentTime;
 use crate::observability::alert::incident_keys::{IncidentKeys, OpenIncidents};
 use crate::observability::alert::notification::{AlertEvent, Notification};
 
@@ -128,7 +128,7 @@ impl AlertDeduplicator {
     pub fn new(
         incidents: Arc<OpenIncidents>,
         deferred: Vec<DeferredNotification>,
-        time: ClockReading,
+        time: CurrentTime,
     ) -> AlertDeduplicator {
         AlertDeduplicator {
             pending: deferred.into_iter().map(PendingNotification::new).collect(),
