@@ -44,6 +44,7 @@ mod failback;
 mod family_down;
 mod fleet;
 mod fleet_signing;
+mod fleet_simulation;
 mod fuzz_seeds;
 mod geo_files;
 mod geoip;

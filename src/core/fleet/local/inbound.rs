@@ -205,6 +205,7 @@ impl LocalMember {
             // The original outranks this copy, in case a member still has it.
             let signed = self.sign_command(command, stamp.clock.saturating_sub(1), issuer, time);
             self.commands.merge_command(signed);
+            self.commands.max_clock = self.commands.max_clock.max(stamp.clock);
         }
     }
 }

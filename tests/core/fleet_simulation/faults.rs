@@ -1,0 +1,174 @@
+//! The faults and the operator actions of a simulation.
+
+use std::sync::Arc;
+
+use steerdns_core::authority::snapshot::Snapshot;
+use steerdns_core::health::overrides::{ClearScope, NodeSelector, OverrideChange, RuntimeOverride};
+use steerdns_core::topology::cluster::OverrideKind;
+
+use super::config::{LASTING_NODE, NODES, OVERRIDE_TARGETS};
+use super::process::Disk;
+use super::simulation::{Request, Simulation};
+
+impl Simulation {
+    pub(super) fn inject_random_event(&mut self) {
+        let (index, other) = (self.rng.next_below(self.hosts.len()), self.rng.next_below(self.hosts.len()));
+        let duration = [1, 2, 3, 6, 12, 25, 70][self.rng.next_below(7)];
+        let description = match self.rng.next_below(100) {
+            0..14 => {
+                let kinds =
+                    [None, None, Some(OverrideKind::Drain), Some(OverrideKind::Down), Some(OverrideKind::Up)];
+                let (target, kind) =
+                    (self.rng.choose(&OVERRIDE_TARGETS), kinds[self.rng.next_below(kinds.len())]);
+                format!("change {} requested: {kind:?} {target}", self.request_override(index, target, kind))
+            }
+            14..26 => {
+                self.hosts[index].requests.extend(self.observed.next_record().map(Request::Update));
+                return;
+            }
+            26..40 => {
+                let node = self.rng.next_below(NODES.len());
+                self.is_node_up[node] ^= true;
+                return self.log(format!("{} is up: {}", NODES[node].0, self.is_node_up[node]));
+            }
+            40..44 => format!("reload to version {}", self.reload(index, 1 - self.hosts[index].plan_version)),
+            44..54 if self.hosts[index].process.is_some() && !self.is_paused(index) => {
+                let last_snapshot = self.hosts[index].suspended.take().or_else(|| self.stop(index));
+                self.stop(index);
+                (self.hosts[index].suspended, self.hosts[index].starts_at) =
+                    (last_snapshot, self.second + duration.min(4));
+                "handover".into()
+            }
+            44..58 => {
+                self.stop(index);
+                self.take_offline(index, duration);
+                format!("stopped for {duration} s")
+            }
+            58..64 => {
+                self.take_offline(index, duration);
+                format!("killed for {duration} s")
+            }
+            64..69 => {
+                self.hosts[index].paused_until = self.second + 1 + duration;
+                self.observed.release_peer(index);
+                self.observed.owed[index].fill(0);
+                format!("paused for {duration} s")
+            }
+            69..75 => format!(
+                "partitioned from ns{other}: {}",
+                self.set_partition(index, other, !self.links[index][other].0)
+            ),
+            75..79 => {
+                let is_isolated = !self.links[index][other].0;
+                (0..self.hosts.len()).for_each(|peer| _ = self.set_partition(index, peer, is_isolated));
+                format!("isolated: {is_isolated}")
+            }
+            79..83 => {
+                self.hosts[index].clock_offset_secs = [0, 0, 30, -30, 3600, -3600][self.rng.next_below(6)];
+                format!("clock offset {} s", self.hosts[index].clock_offset_secs)
+            }
+            83..87 => {
+                let host = &mut self.hosts[index];
+                host.backups.push(host.disk.clone());
+                format!("backup {}", host.backups.len() - 1)
+            }
+            87..90 => {
+                self.stop(index);
+                self.take_offline(index, duration);
+                let host = &mut self.hosts[index];
+                let number = self.rng.next_below(host.backups.len() + 1);
+                let restored: Disk = host.backups.get(number).cloned().unwrap_or_default();
+                self.observed.note_state_change(index, &host.name, &host.disk, &restored);
+                host.disk = restored;
+                format!("restored backup {number} of {}, offline for {duration} s", host.backups.len())
+            }
+            90..94 => {
+                self.hosts[index].is_disk_full ^= true;
+                format!("disk full: {}", self.hosts[index].is_disk_full)
+            }
+            94..97 => {
+                self.hosts[index].unreachable_receiver = [None, Some(0), Some(1)][self.rng.next_below(3)];
+                format!("cannot reach receiver {:?}", self.hosts[index].unreachable_receiver)
+            }
+            _ => {
+                self.hosts[index].unreachable_node =
+                    self.rng.next_bool(60).then(|| self.rng.next_below(NODES.len()));
+                format!("cannot reach node {:?}", self.hosts[index].unreachable_node)
+            }
+        };
+        self.log(format!("ns{index}: {description}"));
+    }
+
+    /// Ends all faults, except an outage of [`LASTING_NODE`].
+    pub(super) fn end_faults(&mut self) {
+        self.log("the faults end".into());
+        self.is_node_up = std::array::from_fn(|node| node != LASTING_NODE || self.is_node_up[node]);
+        for index in 0..self.hosts.len() {
+            (0..index).for_each(|peer| _ = self.set_partition(index, peer, false));
+            let host = &mut self.hosts[index];
+            (host.is_disk_full, host.clock_offset_secs, host.paused_until, host.starts_at) = (false, 0, 0, 0);
+            (host.unreachable_node, host.unreachable_receiver) = (None, None);
+            self.reload(index, 0);
+        }
+    }
+
+    pub(super) fn clear_all_overrides(&mut self) {
+        self.log("all problems end".into());
+        OVERRIDE_TARGETS.into_iter().for_each(|target| _ = self.request_override(0, target, None));
+    }
+
+    /// Returns the number of the change. Without a `kind`, it clears the override.
+    fn request_override(&mut self, index: usize, target: &str, kind: Option<OverrideKind>) -> usize {
+        let (number, target) = (self.observed.next_override(), NodeSelector::parse(target).unwrap());
+        let change = match kind {
+            Some(kind) => OverrideChange::Set(RuntimeOverride {
+                target,
+                kind,
+                reason: number.to_string().into(),
+                operator: "ana".into(),
+                since: self.clock(index).instant,
+                scheduled_start: None,
+                until: None,
+                stamp: None,
+                addresses: Default::default(),
+            }),
+            None => OverrideChange::Clear(target, ClearScope::All),
+        };
+        self.hosts[index].requests.push_back(Request::Override(number, change));
+        number
+    }
+
+    fn reload(&mut self, index: usize, version: usize) -> usize {
+        let (now, host) = (self.clock(index).instant, &mut self.hosts[index]);
+        if std::mem::replace(&mut host.plan_version, version) != version
+            && let Some(process) = &mut host.process
+        {
+            process.reload(version, now);
+        }
+        version
+    }
+
+    /// Stops a host's process in an orderly way, if it has one, and returns its last snapshot.
+    fn stop(&mut self, index: usize) -> Option<Arc<Snapshot>> {
+        let now = self.clock(index).instant;
+        let last_snapshot = self.hosts[index].process.as_mut()?.suspend(now);
+        self.flush(index);
+        self.end_process(index);
+        Some(last_snapshot)
+    }
+
+    fn take_offline(&mut self, index: usize, duration: u64) {
+        self.end_process(index);
+        let host = &mut self.hosts[index];
+        (host.suspended, host.starts_at) = (None, self.second + duration);
+        host.requests.clear();
+    }
+
+    fn set_partition(&mut self, one: usize, other: usize, is_partitioned: bool) -> bool {
+        if std::mem::replace(&mut self.links[one][other].0, is_partitioned) != is_partitioned {
+            self.reset_connection(one, other);
+            (self.observed.owed[one][other], self.observed.owed[other][one]) = (0, 0);
+        }
+        is_partitioned
+    }
+}

@@ -1,0 +1,342 @@
+//! One server process: the state machines of `core`, connected as `server` connects them.
+
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use steerdns_core::authority::publisher::{Publisher, PublisherEvent};
+use steerdns_core::authority::snapshot::Snapshot;
+use steerdns_core::base::time::CurrentTime;
+use steerdns_core::dns::dynamic::delta::JournalDelta;
+use steerdns_core::dns::dynamic::journal::RecordJournal;
+use steerdns_core::dns::dynamic::replica::DotIssuer;
+use steerdns_core::dns::dynamic::sync::{PAGE_BYTES, SyncSession};
+use steerdns_core::fleet::commands::CommandEnvelope;
+use steerdns_core::fleet::gossip_entry::{GossipEntry, GossipPriority};
+use steerdns_core::fleet::lifecycle::Lifecycle;
+use steerdns_core::fleet::local::consistency::{RecordDigests, SummaryInputs};
+use steerdns_core::fleet::local::inbound::CommandEffect;
+use steerdns_core::fleet::local::{FleetAction, LocalMember, MemberSettings, StampedValue, StoredFleetState};
+use steerdns_core::fleet::members::{CERTIFICATE_KEY, sign_value};
+use steerdns_core::fleet::notifications::{AlertDeduplicator, NotifierQueues};
+use steerdns_core::fleet::signing::MemberVerifier;
+use steerdns_core::health::clock_step::WallClock;
+use steerdns_core::health::overrides::OverrideEntry;
+use steerdns_core::health::scheduler::{ProbeScheduler, TargetResult};
+use steerdns_core::health::target::ProbeSpec;
+use steerdns_core::health::verdict::{FailureCause, ProbeResult, TimedProbeResult, Verdict};
+use steerdns_core::observability::alert::active::ActiveAlerts;
+use steerdns_core::observability::alert::condition::AlertCondition;
+use steerdns_core::observability::alert::evaluate::HealthConditions;
+use steerdns_core::observability::alert::manager::AlertManager;
+use steerdns_io::state::StoredAlerts;
+
+use super::config::{ALERT_TIMING, NODES, PLANS};
+use super::gossip::{FakeCredentials, GossipEngine};
+use super::receivers::SimulatedQueues;
+
+/// The contents of a state directory.
+#[derive(Clone, Default)]
+pub(super) struct Disk {
+    pub(super) overrides: Vec<OverrideEntry>,
+    pub(super) commands: Vec<Arc<str>>,
+    pub(super) fleet: StoredFleetState,
+    pub(super) alerts: StoredAlerts,
+    pub(super) journal: Vec<Arc<JournalDelta>>,
+}
+
+/// What a process has once it has joined.
+pub(super) struct Membership {
+    pub(super) member: LocalMember,
+    pub(super) engine: GossipEngine,
+}
+
+/// The replication of records from one peer.
+pub(super) struct PeerLink {
+    /// Identifies the connection; `None` without one.
+    pub(super) connection: Option<u64>,
+    pub(super) session: SyncSession,
+    pub(super) last_progress: Instant,
+}
+
+pub(super) struct Process {
+    name: Arc<str>,
+    pub(super) credentials: FakeCredentials,
+    pub(super) lifecycle: Lifecycle,
+    pub(super) membership: Option<Membership>,
+    /// What the disk will contain once the pending writes have succeeded.
+    pub(super) files: Disk,
+    pub(super) plan_version: usize,
+    pub(super) snapshot: Arc<Snapshot>,
+    publisher: Publisher,
+    scheduler: ProbeScheduler,
+    probed: Vec<Arc<ProbeSpec>>,
+    wall_clock: WallClock,
+    pub(super) pushed: Vec<Arc<GossipEntry>>,
+    pub(super) gossiped: Vec<Arc<GossipEntry>>,
+    /// The values to push to all connected peers.
+    pub(super) urgent: Vec<Arc<GossipEntry>>,
+    pub(super) journal: RecordJournal,
+    pub(super) dots: DotIssuer,
+    pub(super) links: Vec<PeerLink>,
+    pub(super) active_alerts: ActiveAlerts,
+    /// The health conditions, and the snapshot that they are from.
+    health_conditions: Option<(Arc<Snapshot>, Vec<AlertCondition>)>,
+    manager: AlertManager,
+    dedup: AlertDeduplicator,
+    pub(super) queues: SimulatedQueues,
+}
+
+impl Process {
+    pub(super) fn start(
+        name: &Arc<str>,
+        disk: &Disk,
+        plan_version: usize,
+        fleet_size: usize,
+        random: u64,
+        time: CurrentTime,
+    ) -> Process {
+        let now = time.instant;
+        let mut lifecycle = Lifecycle::default();
+        lifecycle.start_joining(name, fleet_size - 1);
+        let mut journal = RecordJournal::default();
+        disk.journal.iter().for_each(|delta| _ = journal.apply(delta));
+        let mut publisher = Publisher::with_journal(&PLANS[plan_version].0, &journal, &[], now);
+        if lifecycle.may_lack_records(publisher.plan(), &[], now) {
+            publisher.handle_event(PublisherEvent::CatchingUp(true), now);
+        }
+        publisher.restore_overrides(disk.overrides.clone(), now);
+        let StoredAlerts { reported, waiting, incidents, deferred } = disk.alerts.clone();
+        let (mut manager, queues) = (AlertManager::new(ALERT_TIMING), SimulatedQueues::default());
+        manager.restore(reported, time.unix_time);
+        for (name, notifications) in waiting {
+            notifications.into_iter().for_each(|notification| queues.send_to_notifier(&name, notification));
+        }
+        let link =
+            |_| PeerLink { connection: None, session: SyncSession::new(PAGE_BYTES), last_progress: now };
+        let mut process = Process {
+            name: Arc::clone(name),
+            credentials: FakeCredentials::new(name),
+            lifecycle,
+            membership: None,
+            files: disk.clone(),
+            plan_version,
+            snapshot: Arc::default(),
+            publisher,
+            scheduler: ProbeScheduler::new(now),
+            probed: Vec::new(),
+            wall_clock: WallClock::new(now, time.unix_time),
+            pushed: Vec::new(),
+            gossiped: Vec::new(),
+            urgent: Vec::new(),
+            journal,
+            dots: DotIssuer::new(random),
+            links: (0..fleet_size).map(link).collect(),
+            active_alerts: ActiveAlerts::default(),
+            health_conditions: None,
+            manager,
+            dedup: AlertDeduplicator::new(incidents, deferred, time),
+            queues,
+        };
+        process.publish(now);
+        process.update_probe_list(now);
+        process
+    }
+
+    pub(super) fn join(&mut self, time: CurrentTime) {
+        // Each member is in a region of its own, or shares one with its neighbor.
+        let region = if self.name.ends_with(['0', '1']) { "east" } else { &self.name }.into();
+        let settings = MemberSettings { name: Arc::clone(&self.name), region, ..MemberSettings::default() };
+        let mut member = LocalMember::new(settings, self.files.fleet.clone(), Default::default(), time);
+        let mut engine = GossipEngine::new(&self.name, member.clock());
+        engine.publish(CERTIFICATE_KEY.into(), self.credentials.certificate().to_base64());
+        member.publish_region(time);
+        let credentials = &self.credentials;
+        let envelopes =
+            member.restore_commands(&self.files.commands, &self.snapshot, credentials, credentials, time);
+        self.membership = Some(Membership { member, engine });
+        envelopes.iter().for_each(|envelope| self.apply_command(envelope, time));
+        self.lifecycle.join.mark_joined();
+    }
+
+    /// Ends the process in an orderly way, and returns its last snapshot.
+    pub(super) fn suspend(&mut self, now: Instant) -> Arc<Snapshot> {
+        self.lifecycle.suspend();
+        if self.lifecycle.may_lack_records(self.publisher.plan(), &[], now) {
+            self.handle_event(PublisherEvent::CatchingUp(true), now);
+        }
+        self.save_alerts();
+        Arc::clone(&self.snapshot)
+    }
+
+    pub(super) fn reload(&mut self, plan_version: usize, now: Instant) {
+        self.plan_version = plan_version;
+        self.handle_event(PublisherEvent::PlanLoaded(Arc::clone(&PLANS[plan_version].0)), now);
+        self.update_probe_list(now);
+    }
+
+    pub(super) fn handle_event(&mut self, event: PublisherEvent, now: Instant) {
+        self.publisher.handle_event(event, now);
+        self.publish(now);
+    }
+
+    /// Applies and saves changes to dynamic records.
+    pub(super) fn commit(&mut self, delta: &JournalDelta, now: Instant) {
+        let applied = self.journal.apply(delta);
+        if !applied.delta.is_empty() {
+            self.files.journal.push(Arc::new(applied.delta));
+        }
+        if !applied.writes.is_empty() {
+            self.handle_event(PublisherEvent::DynamicUpdate(applied.writes, self.journal.head()), now);
+        }
+    }
+
+    /// Advances the publisher, and probes the nodes whose status is not yet what `responds` says.
+    pub(super) fn probe(&mut self, responds: [bool; NODES.len()], time: CurrentTime) {
+        let now = time.instant;
+        if let Some(step) = self.wall_clock.detect_step(now, time.unix_time) {
+            self.publisher.handle_event(PublisherEvent::ClockStepped(step), now);
+        }
+        for spec in &self.probed {
+            let is_up = responds[NODES.iter().position(|(node, _)| **node == *spec.key.node).unwrap()];
+            let expected = if is_up { Verdict::Up } else { Verdict::Down };
+            let tracker = self.scheduler.tracker(spec);
+            if tracker.is_some_and(|tracker| tracker.verdict() == expected && tracker.is_passing() == is_up) {
+                continue;
+            }
+            let result = match is_up {
+                true => ProbeResult::Succeeded(Duration::from_millis(10)),
+                false => ProbeResult::Failed(FailureCause::refused("connect")),
+            };
+            let timed = TimedProbeResult { result, started: now, timestamp: now, decision_deadline: now };
+            self.scheduler.replay_result(&TargetResult { spec: Arc::clone(spec), timed }, &mut Vec::new());
+        }
+        if let Some(report) = self.scheduler.take_report(now) {
+            self.publisher.handle_event(PublisherEvent::HealthReport(report), now);
+        }
+        self.handle_event(PublisherEvent::Tick, now);
+    }
+
+    /// Handles the peers' values. Their commands wait while `is_issuing` one.
+    pub(super) fn run_member(&mut self, is_issuing: bool, time: CurrentTime) {
+        let Some(Membership { member, .. }) = &mut self.membership else { return };
+        self.pushed.drain(..).for_each(|entry| member.receive_pushed(&entry, &self.credentials, time));
+        self.gossiped.drain(..).for_each(|entry| member.receive_gossiped(&entry, &self.credentials, time));
+        while !is_issuing
+            && let Some(received) =
+                self.membership.as_mut().unwrap().member.next_command(&self.credentials, time)
+        {
+            if received.wins {
+                self.apply_command(&received.signed.envelope, time);
+                self.member().confirm_command(&received.signed, time);
+                self.files.commands = self.member().commands_to_store(time);
+            }
+        }
+        if let Some(quorum) = self.member().update_quorum(time.instant) {
+            self.handle_event(PublisherEvent::QuorumChanged(quorum), time.instant);
+        }
+        let Membership { member, engine } = self.membership.as_mut().unwrap();
+        member.publish_votes(&self.snapshot, time);
+        member.send_heartbeat(engine.generation, &BTreeSet::new(), time);
+        let (config_digest, records_digest) = (PLANS[self.plan_version].1, self.journal.digest());
+        let inputs = SummaryInputs { config_digest, records_digest, ..SummaryInputs::default() };
+        member.publish_summary(&self.snapshot, inputs, time);
+    }
+
+    pub(super) fn evaluate_alerts(&mut self, time: CurrentTime) {
+        if self.lifecycle.is_awaiting_join() {
+            return;
+        }
+        let digests = self.record_digests();
+        let mut member = self.membership.as_mut().map(|membership| &mut membership.member);
+        let mut conditions =
+            member.as_mut().map(|member| member.alert_conditions(&digests, time)).unwrap_or_default();
+        // Some conditions arise only because time passes.
+        let is_due = time.unix_time.as_secs().is_multiple_of(5);
+        if is_due
+            || self.health_conditions.as_ref().is_none_or(|(last, _)| !Arc::ptr_eq(last, &self.snapshot))
+        {
+            let health = self.active_alerts.health_conditions(&self.snapshot, time.instant, time.unix_time);
+            let flatten = |health: HealthConditions| {
+                (Arc::clone(&self.snapshot), [health.nodes.concat(), health.broad].concat())
+            };
+            self.health_conditions = health.map(flatten);
+        }
+        if let Some((_, health)) = &self.health_conditions {
+            conditions.extend_from_slice(health);
+            self.manager.update_batches(vec![conditions.into()], time.unix_time);
+        }
+        let reports = member.as_ref().map(|member| member.notification_reports(time.instant));
+        let actions =
+            self.dedup.dispatch(self.manager.tick(time.unix_time), reports, &self.queues, time.instant);
+        if let Some(member) = member {
+            actions
+                .gossip
+                .iter()
+                .for_each(|(key, value)| member.publish(key, value, GossipPriority::Immediate, time));
+        }
+        self.save_alerts();
+    }
+
+    pub(super) fn perform_actions(&mut self) {
+        let Some(Membership { member, engine }) = &mut self.membership else { return };
+        for action in member.take_actions() {
+            match action {
+                FleetAction::Publish(StampedValue { key, stamp, value, priority }) => {
+                    let signed = sign_value(&self.credentials, &key, stamp, &value);
+                    let entry = engine.publish(key, signed);
+                    self.urgent.extend((priority == GossipPriority::Immediate).then_some(entry));
+                }
+                FleetAction::RestartGossip { first_stamp, clock, .. } => {
+                    engine.restart_ahead(&self.credentials, first_stamp, clock);
+                }
+                FleetAction::Persist(stored) => self.files.fleet = stored,
+                FleetAction::ApplyCommands | FleetAction::Dial(..) => {}
+                other => panic!("unexpected action {other:?}"),
+            }
+        }
+    }
+
+    pub(super) fn member(&mut self) -> &mut LocalMember {
+        &mut self.membership.as_mut().unwrap().member
+    }
+
+    pub(super) fn record_digests(&self) -> RecordDigests {
+        RecordDigests { local: self.journal.digest(), peers: HashMap::new() }
+    }
+
+    fn apply_command(&mut self, envelope: &CommandEnvelope, time: CurrentTime) {
+        let Ok(CommandEffect::Override(change)) = self.member().command_effect(envelope, time) else {
+            panic!("unexpected command {envelope:?}")
+        };
+        self.handle_event(PublisherEvent::Override(change), time.instant);
+    }
+
+    fn save_alerts(&mut self) {
+        self.files.alerts = StoredAlerts {
+            reported: self.manager.alerts_to_store(),
+            waiting: self.queues.undelivered(),
+            incidents: self.dedup.incidents(),
+            deferred: self.dedup.deferred(),
+        };
+    }
+
+    fn publish(&mut self, now: Instant) {
+        let (snapshot, changes) = self.publisher.publish(now);
+        if let Some(snapshot) = snapshot {
+            self.snapshot = Arc::new(snapshot);
+        }
+        if !changes.overrides.is_empty() {
+            self.files.overrides = self.publisher.overrides().to_stored(now);
+        }
+        if changes.plan_activated || changes.probe_list_changed || !changes.overrides.is_empty() {
+            self.update_probe_list(now);
+        }
+    }
+
+    fn update_probe_list(&mut self, now: Instant) {
+        let list = self.publisher.build_probe_list();
+        self.scheduler.set_targets(&list, now, &mut Vec::new());
+        self.probed = list.targets.iter().map(|entry| Arc::clone(&entry.spec)).collect();
+    }
+}

@@ -1,0 +1,436 @@
+//! The machines and the network of a simulated fleet, which advance in steps of one second.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use steerdns_core::authority::publisher::PublisherEvent;
+use steerdns_core::authority::snapshot::Snapshot;
+use steerdns_core::base::time::CurrentTime;
+use steerdns_core::dns::dynamic::catch_up::PeerProgress;
+use steerdns_core::dns::dynamic::confirmation::{ConfirmationStatus, PendingConfirmation};
+use steerdns_core::dns::dynamic::delta::JournalDelta;
+use steerdns_core::dns::dynamic::draft::{JournalDraft, MergeRules, RrSetEdit};
+use steerdns_core::dns::dynamic::rrset_write::{ChangeAuthor, RrsetKey, RrsetWrite, RrsetWriter};
+use steerdns_core::dns::dynamic::sync::{DeltaTransfer, SyncRequest, TransferProgress};
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::fleet::local::outbound::CommandIssuer;
+use steerdns_core::health::overrides::OverrideChange;
+
+use super::InvariantResult;
+use super::config::{LASTING_NODE, NODES};
+use super::invariants::{Observations, record_name};
+use super::process::{Disk, Process};
+use super::receivers::{RECEIVER_NAMES, Receiver, incident_key};
+use crate::support::seeded_rng::SeededRng;
+use crate::support::updates::K8S_ORIGIN;
+
+const START_UNIX_MICROS: u64 = 1_800_000_000_000_000;
+/// How long a fleet may take to converge once the faults have ended.
+const MAX_SETTLE_SECS: u64 = 240;
+/// How long it must then stay converged.
+const STABLE_SECS: u64 = 8;
+
+/// A request from an operator or an update client. It waits while no process accepts it.
+#[derive(Debug)]
+pub(super) enum Request {
+    /// Sets or clears an override. The number identifies the change.
+    Override(usize, OverrideChange),
+    /// Adds the record with this number.
+    Update(usize),
+}
+
+/// A record that is on its way to the peers.
+struct PendingUpdate {
+    number: usize,
+    pushed_at: Instant,
+    delta: JournalDelta,
+    unsent: Vec<usize>,
+    confirmation: PendingConfirmation<usize>,
+}
+
+#[derive(Default)]
+pub(super) struct Host {
+    pub(super) name: Arc<str>,
+    pub(super) disk: Disk,
+    pub(super) backups: Vec<Disk>,
+    pub(super) is_disk_full: bool,
+    pub(super) clock_offset_secs: i64,
+    pub(super) paused_until: u64,
+    /// A node that this host's probes cannot reach.
+    pub(super) unreachable_node: Option<usize>,
+    /// A receiver that this host cannot reach.
+    pub(super) unreachable_receiver: Option<usize>,
+    pub(super) plan_version: usize,
+    pub(super) process: Option<Process>,
+    /// When a process starts if there is none, and when it joins.
+    pub(super) starts_at: u64,
+    joins_at: u64,
+    /// The last snapshot of the old process of a handover, while it answers.
+    pub(super) suspended: Option<Arc<Snapshot>>,
+    pub(super) requests: VecDeque<Request>,
+    /// An override that is in effect, but has not been issued to the fleet yet.
+    issuing: Option<(usize, OverrideChange)>,
+    updates: Vec<PendingUpdate>,
+}
+
+pub(super) struct Simulation {
+    pub(super) rng: SeededRng,
+    start: Instant,
+    pub(super) second: u64,
+    pub(super) hosts: Vec<Host>,
+    /// For each pair of hosts, whether they are partitioned, and a number that identifies their connection.
+    pub(super) links: Vec<Vec<(bool, u64)>>,
+    pub(super) is_node_up: [bool; NODES.len()],
+    pub(super) receivers: [Receiver; 2],
+    pub(super) observed: Observations,
+    pub(super) trace: Vec<String>,
+}
+
+impl Simulation {
+    pub(super) fn new(seed: u64) -> Simulation {
+        let mut rng = SeededRng::new(seed);
+        let count = [1, 2, 2, 2, 3, 3, 3, 3, 4, 5][rng.next_below(10)];
+        let host = |index| Host { name: format!("ns{index}").into(), ..Host::default() };
+        Simulation {
+            rng,
+            // Far enough from the start of the monotonic clock to subtract from.
+            start: Instant::now() + Duration::from_secs(86_400),
+            second: 0,
+            hosts: (0..count).map(host).collect(),
+            links: vec![vec![(false, 0); count]; count],
+            is_node_up: [true; NODES.len()],
+            receivers: Default::default(),
+            observed: Observations::new(count),
+            trace: Vec::new(),
+        }
+    }
+
+    pub(super) fn run(&mut self) -> InvariantResult {
+        (0..4).try_for_each(|_| self.step())?;
+        let (length, percent) = [(30, 90), (50, 60), (100, 25)][self.rng.next_below(3)];
+        for _ in 0..length {
+            while self.rng.next_bool(percent * 2 / 3) {
+                self.inject_random_event();
+            }
+            self.step()?;
+        }
+        self.end_faults();
+        self.note_surviving_changes();
+        self.settle(|simulation| {
+            simulation.check_convergence().and_then(|()| simulation.check_outage_notified())
+        })?;
+        self.is_node_up[LASTING_NODE] = true;
+        self.clear_all_overrides();
+        self.settle(Simulation::check_incidents_resolved)
+    }
+
+    /// Advances until `check` has passed for [`STABLE_SECS`].
+    fn settle(&mut self, check: impl Fn(&mut Simulation) -> InvariantResult) -> InvariantResult {
+        let (deadline, mut stable_secs) = (self.second + MAX_SETTLE_SECS, 0);
+        while stable_secs < STABLE_SECS {
+            self.step()?;
+            self.step()?;
+            match check(self) {
+                Ok(()) => stable_secs += 2,
+                Err(error) if self.second > deadline => return Err(error),
+                Err(_) => stable_secs = 0,
+            }
+        }
+        Ok(())
+    }
+
+    fn step(&mut self) -> InvariantResult {
+        self.second += 1;
+        let mut order: Vec<usize> = (0..self.hosts.len()).collect();
+        self.rng.shuffle(&mut order);
+        for index in order {
+            if !self.is_paused(index) {
+                self.step_host(index);
+            }
+        }
+        self.check_answers().map_err(|error| format!("at {} s, {error}", self.second))
+    }
+
+    fn step_host(&mut self, index: usize) {
+        let time = self.clock(index);
+        if self.hosts[index].process.is_none() {
+            if self.second < self.hosts[index].starts_at {
+                return;
+            }
+            self.start_process(index);
+        }
+        // Background writes lag behind by a step.
+        self.flush(index);
+        let host = &mut self.hosts[index];
+        let process = host.process.as_mut().unwrap();
+        if process.membership.is_none() && self.second >= host.joins_at {
+            process.join(time);
+        }
+        let responds =
+            std::array::from_fn(|node| self.is_node_up[node] && host.unreachable_node != Some(node));
+        process.probe(responds, time);
+        self.exchange_with_peers(index, time);
+        let host = &mut self.hosts[index];
+        let process = host.process.as_mut().unwrap();
+        process.run_member(host.issuing.is_some(), time);
+        if process.lifecycle.may_answer(&process.snapshot, time.instant) {
+            host.suspended = None;
+        }
+        self.handle_requests(index, time);
+        self.deliver_notifications(index);
+        let process = self.process(index);
+        process.evaluate_alerts(time);
+        process.perform_actions();
+        let urgent = std::mem::take(&mut process.urgent);
+        for peer in self.connected_peers(index) {
+            self.process(peer).pushed.extend_from_slice(&urgent);
+        }
+    }
+
+    fn start_process(&mut self, index: usize) {
+        let (time, count) = (self.clock(index), self.hosts.len());
+        self.log(format!("ns{index} starts"));
+        let host = &mut self.hosts[index];
+        let mut process =
+            Process::start(&host.name, &host.disk, host.plan_version, count, self.rng.next_u64(), time);
+        if host.suspended.is_some() {
+            process.lifecycle.start_takeover();
+        }
+        (host.process, host.joins_at) = (Some(process), self.second + self.rng.next_u64_below(3));
+    }
+
+    /// Removes the process of a host, with whatever it has not written.
+    pub(super) fn end_process(&mut self, index: usize) {
+        let host = &mut self.hosts[index];
+        (host.issuing, host.updates) = (None, Vec::new());
+        if let Some(process) = host.process.take() {
+            self.observed.note_state_change(index, &host.name, &process.files, &host.disk);
+        }
+        self.observed.release_peer(index);
+        for peer in 0..self.hosts.len() {
+            self.reset_connection(index, peer);
+        }
+    }
+
+    pub(super) fn reset_connection(&mut self, one: usize, other: usize) {
+        self.links[one][other].1 += 1;
+        self.links[other][one] = self.links[one][other];
+    }
+
+    /// Returns whether the write succeeded.
+    pub(super) fn flush(&mut self, index: usize) -> bool {
+        let Host { process, disk, is_disk_full, .. } = &mut self.hosts[index];
+        if let Some(process) = process.as_ref().filter(|_| !*is_disk_full) {
+            disk.clone_from(&process.files);
+        }
+        !*is_disk_full
+    }
+
+    /// Gossips and pulls records, each with some of the peers, and updates the wait for records.
+    fn exchange_with_peers(&mut self, index: usize, time: CurrentTime) {
+        let (connected, mut progress) = (self.connected_peers(index), Vec::new());
+        for peer in (0..self.hosts.len()).filter(|peer| *peer != index) {
+            let connection = connected.contains(&peer).then_some(self.links[index][peer].1);
+            let link = &mut self.process(index).links[peer];
+            if std::mem::replace(&mut link.connection, connection) != connection {
+                link.session.mark_interrupted();
+                link.last_progress = time.instant;
+            }
+            if connection.is_some() && !self.is_paused(peer) && self.rng.next_bool(60) {
+                let [own, other] = self.hosts.get_disjoint_mut([index, peer]).unwrap();
+                let (own, other) = (own.process.as_mut().unwrap(), other.process.as_mut().unwrap());
+                let engine = &mut own.membership.as_mut().unwrap().engine;
+                own.gossiped.extend(engine.pull_from(&other.membership.as_ref().unwrap().engine));
+                pull_records([own, other], [index, peer], time);
+            }
+            let link = &self.process(index).links[peer];
+            progress.push(PeerProgress {
+                is_connected: connection.is_some(),
+                is_synced: link.session.is_synced(),
+                has_backlog: link.session.has_backlog(),
+                idle: time.instant - link.last_progress,
+            });
+        }
+        let connections = connected.iter().map(|peer| (Arc::clone(&self.hosts[*peer].name), None)).collect();
+        let process = self.process(index);
+        if let Some(membership) = &mut process.membership {
+            membership.member.set_connections(connections);
+        }
+        let is_waiting = process.lifecycle.may_lack_records(&process.snapshot.plan, &progress, time.instant);
+        if is_waiting != process.snapshot.dynamic.is_catching_up {
+            process.handle_event(PublisherEvent::CatchingUp(is_waiting), time.instant);
+        }
+    }
+
+    fn handle_requests(&mut self, index: usize, time: CurrentTime) {
+        if let Some((number, change)) = self.hosts[index].issuing.take() {
+            self.issue_override(index, number, &change, time);
+        }
+        let host = &mut self.hosts[index];
+        let process = host.process.as_mut().unwrap();
+        let must_wait = process.lifecycle.is_awaiting_join()
+            || process.snapshot.dynamic.is_catching_up
+                && matches!(host.requests.front(), Some(Request::Update(_)));
+        match if must_wait { None } else { host.requests.pop_front() } {
+            Some(Request::Override(number, mut change)) => {
+                self.observed.note_override(number, &change, &process.files.commands);
+                if let Some(membership) = &mut process.membership {
+                    membership.member.stamp_override(&mut change, time);
+                }
+                process.handle_event(PublisherEvent::Override(change.clone()), time.instant);
+                host.issuing = process.membership.is_some().then_some((number, change));
+                self.flush(index);
+                self.log(format!("ns{index} applies change {number}"));
+            }
+            Some(Request::Update(number)) if !host.is_disk_full => self.start_update(index, number, time),
+            Some(Request::Update(_)) | None => {}
+        }
+        self.push_updates(index, time);
+    }
+
+    fn issue_override(&mut self, index: usize, number: usize, change: &OverrideChange, time: CurrentTime) {
+        let Process { membership, credentials, files, .. } = self.process(index);
+        let (member, reason) = (&mut membership.as_mut().unwrap().member, &number.to_string());
+        let issuer = CommandIssuer { who: "ana", reason, signer: credentials, verifier: credentials };
+        member.issue_override(change, issuer, time);
+        files.commands = member.commands_to_store(time);
+        self.flush(index);
+        self.observed.confirm_override(number);
+    }
+
+    fn start_update(&mut self, index: usize, number: usize, time: CurrentTime) {
+        let [zone, owner] = [K8S_ORIGIN, &record_name(number)].map(|name| Name::parse(name, None).unwrap());
+        let key = RrsetKey { zone, owner, rtype: 16, writer: RrsetWriter::ZoneKeys };
+        let author =
+            Arc::new(ChangeAuthor { server: Arc::clone(&self.hosts[index].name), ..ChangeAuthor::default() });
+        let write = RrsetWrite { key, ttl_secs: 60, rdatas: vec![Box::new([1, b'x'])], lease: None, author };
+        let process = self.process(index);
+        let edits = vec![RrSetEdit::from_replacement(write)];
+        let delta = JournalDraft::default().stage_edits(
+            &process.journal,
+            &mut process.dots,
+            edits,
+            MergeRules::ObservedRemove,
+        );
+        process.commit(&delta, time.instant);
+        self.flush(index);
+        self.log(format!("ns{index} adds record {number}"));
+        for peer in 0..self.hosts.len() {
+            if self.is_reachable(index, peer) {
+                self.observed.owed[peer][index] |= 1 << number;
+            }
+        }
+        let unsent = self.connected_peers(index);
+        let confirmation = PendingConfirmation::new(unsent.clone());
+        self.hosts[index].updates.push(PendingUpdate {
+            number,
+            pushed_at: time.instant,
+            delta,
+            unsent,
+            confirmation,
+        });
+    }
+
+    fn push_updates(&mut self, index: usize, time: CurrentTime) {
+        for mut update in std::mem::take(&mut self.hosts[index].updates) {
+            let connected = self.connected_peers(index);
+            for peer in std::mem::take(&mut update.unsent) {
+                if connected.contains(&peer) && !self.is_paused(peer) {
+                    self.process(peer).commit(&update.delta, time.instant);
+                    self.flush(peer);
+                    update.confirmation.record_applied(&peer);
+                } else {
+                    update.unsent.push(peer);
+                }
+            }
+            let member =
+                self.hosts[index].process.as_ref().unwrap().membership.as_ref().map(|joined| &joined.member);
+            let is_reachable = |peer: &usize| {
+                let (member, name) = (member.unwrap(), &self.hosts[*peer].name);
+                member.peers().get(name).is_none_or(|peer| member.is_reachable(name, peer, time.instant))
+            };
+            match update.confirmation.poll(time.instant - update.pushed_at, is_reachable) {
+                ConfirmationStatus::Waiting => self.hosts[index].updates.push(update),
+                ConfirmationStatus::Confirmed => self.observed.confirmed_records |= 1 << update.number,
+                ConfirmationStatus::TimedOut(_) => {}
+            }
+        }
+    }
+
+    fn deliver_notifications(&mut self, index: usize) {
+        for (receiver, receiver_name) in RECEIVER_NAMES.iter().enumerate() {
+            let host = &mut self.hosts[index];
+            let queues = &mut host.process.as_mut().unwrap().queues;
+            let Some(notification) = queues.queues[receiver].borrow().peek().cloned() else { continue };
+            queues.is_retrying[receiver] = host.unreachable_receiver == Some(receiver);
+            // Some attempts take longer than a step.
+            if !queues.is_retrying[receiver] && self.rng.next_bool(75) {
+                queues.queues[receiver].borrow_mut().remove(&notification);
+                let key = incident_key(&host.name, &notification);
+                let (event, firing, summary) =
+                    (notification.event, notification.firing, &notification.summary);
+                self.log(format!(
+                    "ns{index} to {receiver_name}: {event:?} {key} ({firing} firing): {summary}"
+                ));
+                self.receivers[receiver].receive(key, &notification);
+            }
+        }
+    }
+
+    pub(super) fn process(&mut self, index: usize) -> &mut Process {
+        self.hosts[index].process.as_mut().unwrap()
+    }
+
+    pub(super) fn clock(&self, index: usize) -> CurrentTime {
+        // The hosts' clocks differ by some milliseconds, and run at slightly different rates.
+        let micros = START_UNIX_MICROS + self.second * (1_000_003 + index as u64) + index as u64 * 7000;
+        let micros = micros.saturating_add_signed(self.hosts[index].clock_offset_secs * 1_000_000);
+        CurrentTime {
+            instant: self.start + Duration::from_secs(self.second),
+            unix_time: Duration::from_micros(micros),
+        }
+    }
+
+    pub(super) fn is_paused(&self, index: usize) -> bool {
+        self.second < self.hosts[index].paused_until
+    }
+
+    /// Returns whether packets between two machines arrive, whether or not a process runs there.
+    pub(super) fn is_reachable(&self, one: usize, other: usize) -> bool {
+        one != other && !self.links[one][other].0 && !self.is_paused(one) && !self.is_paused(other)
+    }
+
+    /// A paused process keeps its connections.
+    fn connected_peers(&self, index: usize) -> Vec<usize> {
+        let has_joined = |index: usize| {
+            self.hosts[index].process.as_ref().is_some_and(|process| process.membership.is_some())
+        };
+        let is_connected = |peer: &usize| *peer != index && !self.links[index][*peer].0 && has_joined(*peer);
+        (0..self.hosts.len()).filter(|peer| has_joined(index) && is_connected(peer)).collect()
+    }
+
+    pub(super) fn log(&mut self, message: String) {
+        self.trace.push(format!("{:3} s  {message}", self.second));
+    }
+}
+
+/// Makes the first process pull records from the second. The indices are those of their hosts.
+fn pull_records([own, other]: [&mut Process; 2], [index, peer]: [usize; 2], time: CurrentTime) {
+    let session = &mut own.links[peer].session;
+    if session.is_synced() && own.journal.digest() == other.journal.digest() {
+        return;
+    }
+    let SyncRequest::Pull { context, digest } = session.next_pull_request(&own.journal) else {
+        panic!("every transfer fits into one page")
+    };
+    let delta = other.journal.delta_for_peer(&context.decode().unwrap(), digest);
+    let transfer = DeltaTransfer::new([&delta], other.journal.digest(), 0);
+    let (reply, body) = other.links[index].session.start_pull_reply(transfer);
+    let TransferProgress::Complete(received) = session.receive_pulled(reply, &body) else {
+        panic!("every transfer fits into one page")
+    };
+    received.decode(0).unwrap().iter().for_each(|delta| own.commit(delta, time.instant));
+    own.links[peer].session.finish_pull();
+    own.links[peer].last_progress = time.instant;
+}
