@@ -120,6 +120,10 @@ fn commands_replicate_to_all_nameservers_including_one_that_was_offline() {
     assert_eq!(fleet.singapore_answers(), [["192.0.2.12"]; 3]);
     fleet.servers[2].cli_stdout(&["drain", "sin", "--why", "a look", "--here"]);
     assert_eq!(fleet.singapore_answers(), [["192.0.2.12"], ["192.0.2.12"], ["203.0.113.11"]]);
+    wait_until("the other members report the local override", || {
+        let status = fleet.servers[0].cli_stdout(&["status", "--fleet"]);
+        status.contains("1 local override") && !status.contains("the fleet is in sync")
+    });
     fleet.servers[2].cli_stdout(&["clear", "sin", "--here"]);
 
     // One nameserver is offline while the others receive more commands.

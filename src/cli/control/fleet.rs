@@ -316,6 +316,7 @@ pub(crate) fn format_fleet_status(status: &Value, use_color: bool) -> String {
     ];
     let local = servers.first().cloned().unwrap_or_default();
     let has_other_records = |server: &Value| server["heard"] == true && server["records"] != local["records"];
+    let local_overrides = |server: &Value| server["local_overrides"].as_u64().unwrap_or_default() as usize;
     for server in servers {
         let reachability = match (server["heard"].as_bool(), server["heard_s_ago"].as_u64()) {
             (Some(true), _) => "up".to_owned(),
@@ -324,6 +325,7 @@ pub(crate) fn format_fleet_status(status: &Value, use_color: bool) -> String {
         };
         let changes = match server["lacks"].as_u64() {
             Some(0) if has_other_records(server) => "records differ".to_owned(),
+            Some(0) if local_overrides(server) > 0 => format_count(local_overrides(server), "local override"),
             Some(0) => "in sync".to_owned(),
             Some(count) => format!("{count} behind"),
             None => String::new(),
@@ -350,7 +352,10 @@ pub(crate) fn format_fleet_status(status: &Value, use_color: bool) -> String {
     }
     let lagging = servers.iter().filter(|server| server["heard"] == true && server["lacks"] != 0).count();
     let unreachable = servers.iter().filter(|server| server["heard"] != true).count();
-    let differ: Vec<&str> = json_array(fleet, "differ").iter().filter_map(Value::as_str).collect();
+    let mut differ: Vec<&str> = json_array(fleet, "differ").iter().filter_map(Value::as_str).collect();
+    if servers.len() > 1 && servers.iter().any(|server| local_overrides(server) > 0) {
+        differ.push("local overrides");
+    }
     let nameservers = format_count(servers.len(), "nameserver");
     let differences = differ.iter().copied().map(difference_label).collect::<Vec<_>>().join(", ");
     let headline = match (fleet["alone"].as_bool(), lagging, unreachable, &differ[..]) {
