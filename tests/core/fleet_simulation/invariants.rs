@@ -202,7 +202,8 @@ impl Simulation {
             }
         }
         if is_suspended || snapshot.is_warming_up {
-            self.observed.hosts[index].snapshot = None;
+            let observed = &mut self.observed.hosts[index];
+            (observed.snapshot, observed.unserved_secs) = (None, 0);
             return Ok(());
         }
         if last.is_none_or(|last| !Arc::ptr_eq(&last, snapshot)) {

@@ -40,11 +40,12 @@ impl Receiver {
         }
     }
 
-    /// Returns whether an open incident reports `node` as down, or all of `cluster`, which inhibits its alert.
+    /// Returns whether an open incident reports `node` as down, or a wider outage that inhibits its alert.
     pub(super) fn has_alert_for(&self, cluster: &str, node: &str) -> bool {
         self.open.values().flatten().any(|alert| {
             let has_label = |label, value: &str| alert.label(label).is_some_and(|own| **own == *value);
             has_label(AlertLabel::Node, node)
+                || alert.kind == AlertKind::AllDown
                 || alert.kind == AlertKind::ClusterDown && has_label(AlertLabel::Cluster, cluster)
         })
     }

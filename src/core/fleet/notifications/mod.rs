@@ -188,14 +188,18 @@ impl AlertDeduplicator {
             // Cancel deliveries to receivers that a peer reached while this server could not.
             self.sent.cancel_duplicates(&self.peers, &mut self.incidents, queues);
         }
+        // The groups and notifiers that have an earlier notification waiting. A resolution must not overtake it.
+        let mut blocked = HashSet::new();
         for mut pending in std::mem::take(&mut self.pending) {
             if have_reports_changed || pending.send_at.is_none() {
                 pending.update_statuses(&self.peers);
             }
-            if self.process_pending(&mut pending, queues, turn_delay, now) {
+            if self.process_pending(&mut pending, &blocked, queues, turn_delay, now) {
                 actions.skipped.push(pending.notification.summary.clone());
             }
             if !pending.deliveries.is_empty() {
+                let group = &pending.notification.group.name;
+                blocked.extend(pending.deliveries.iter().map(|delivery| (Arc::clone(group), delivery.id)));
                 self.pending.push(pending);
             }
         }
@@ -208,6 +212,7 @@ impl AlertDeduplicator {
     fn process_pending(
         &mut self,
         pending: &mut PendingNotification,
+        blocked: &HashSet<(Arc<str>, u32)>,
         queues: &dyn NotifierQueues,
         turn_delay: Duration,
         now: Instant,
@@ -216,7 +221,11 @@ impl AlertDeduplicator {
         let send_at = *send_at.get_or_insert(now + turn_delay);
         let (mut due, mut is_delivered) = (BTreeMap::<Arc<str>, Vec<(Arc<str>, u32)>>::new(), false);
         deliveries.retain_mut(|PendingDelivery { name, id, status, attempt_seen }| {
+            if blocked.contains(&(Arc::clone(&notification.group.name), *id)) {
+                return true;
+            }
             if let PeerDeliveryStatus::Delivered(incident) = status
+                && !self.sent.follows_own_reminder(notification, *id)
                 && self.incidents.accept_peer_delivery(name, notification, incident)
             {
                 is_delivered = true;

@@ -106,6 +106,18 @@ impl NotificationLog {
         }
     }
 
+    /// Returns whether `notification` resolves an incident of which this server has recently reminded the notifier
+    /// with ID `notifier`. The reminder may have reopened it after a peer resolved it, so the peer's resolution
+    /// does not count.
+    pub(super) fn follows_own_reminder(&self, notification: &Notification, notifier: u32) -> bool {
+        notification.event == AlertEvent::Resolved
+            && self.entries.iter().any(|entry| {
+                entry.notice.event == AlertEvent::Repeated
+                    && entry.notification.group.name == notification.group.name
+                    && entry.notice.to.contains(&notifier)
+            })
+    }
+
     /// Returns whether any logged alert notification is still waiting for delivery to one of its
     /// destinations.
     pub(super) fn has_in_flight(&self) -> bool {
@@ -133,6 +145,7 @@ impl NotificationLog {
                 // The receiver may yet see the key of a running attempt, so that key must not be replaced.
                 let may_open_incident = notification.event == AlertEvent::Fired && running.contains(name);
                 if is_queued
+                    && !self.follows_own_reminder(notification, *id)
                     && (may_open_incident || incidents.accept_peer_takeover(name, notification, &peer_key))
                 {
                     queues.cancel_pending(name, notification);
