@@ -70,6 +70,7 @@ impl TakeoverTimer {
 }
 
 #[cfg(test)]
+#[allow(clippy::disallowed_methods, reason = "virtual time needs a starting instant")]
 mod tests {
     use super::*;
 
