@@ -179,7 +179,8 @@ fn measure_config(label: &str, size: &str, directory: &Path) {
 fn timed_load(directory: &Path, cache: &Arc<MapCache>) -> (LoadedConfig, f64) {
     let loaded =
         ConfigLoader { map_cache: Some(cache), ..ConfigLoader::new(&directory.join("steerdns.toml")) }.load();
-    let loaded = loaded.unwrap_or_else(|diagnostics| panic!("{:#?}", &diagnostics[..1]));
+    let mut loaded = loaded.unwrap_or_else(|diagnostics| panic!("{:#?}", &diagnostics[..1]));
+    loaded.cache_update.take().expect("caching is enabled").run().expect("cannot write the map cache");
     let LoadTimings { reading, geo_data: geography, compiling } = loaded.timings;
     (loaded, (reading + geography + compiling).as_secs_f64())
 }

@@ -1,5 +1,6 @@
 //! Tests the GeoIP reader against MaxMind's public test databases, both valid and deliberately corrupt.
 
+use std::net::IpAddr;
 use std::path::Path;
 
 use proptest::prelude::*;
@@ -48,6 +49,41 @@ fn maxmind_test_databases_return_their_known_locations() {
     let domain = GeoDatabase::parse("Domain", read_test_database("GeoIP2-Domain-Test.mmdb")).unwrap_err();
     let DatabaseError::NoUsableFields { name, kind } = &domain else { panic!("{domain}") };
     assert_eq!((name.as_str(), kind.as_str()), ("Domain", "GeoIP2-Domain"));
+}
+
+#[test]
+fn a_subnet_read_through_the_record_table_matches_the_whole_database() {
+    for kind in ["GeoIP2-City", "GeoIP2-Enterprise", "GeoLite2-ASN"] {
+        let file = read_test_database(&format!("{kind}-Test.mmdb"));
+        let mut whole = GeoDatabase::read(kind, &file).unwrap();
+        let records = whole.take_record_table();
+        let v4 = whole.locations().v4.iter().map(|range| IpAddr::V4(range.start.into()));
+        let v6 = whole.locations().v6.iter().map(|range| IpAddr::V6((u128::from(range.start) << 64).into()));
+        for address in v4.chain(v6) {
+            let subnet = GeoDatabase::read_subnet(kind, &file, &records, address).unwrap();
+            assert_eq!(subnet.locations().lookup(address), whole.locations().lookup(address), "{address}");
+        }
+    }
+}
+
+#[test]
+fn every_record_of_a_large_database_keeps_its_network() {
+    let mut database = maxminddb_writer::Database::default();
+    database.metadata.binary_format_major_version = 2;
+    let address = |network: u32| IpAddr::V4((11 << 24 | network << 8).into());
+    let records: Vec<_> = (1..=1500)
+        .map(|asn: u32| database.insert_value(serde_json::json!({ "asn": asn })).unwrap())
+        .collect();
+    let record_index = |network: u32| network * 7 % 1500;
+    for network in 0..4000 {
+        let path = maxminddb_writer::paths::IpAddrWithMask::new(address(network), 24);
+        database.insert_node(path, records[record_index(network) as usize]);
+    }
+    let database = GeoDatabase::parse("large", database.write_to(Vec::new()).unwrap()).unwrap();
+    assert_eq!((database.info().network_count, database.info().record_count), (4000, 1500));
+    for network in 0..4000 {
+        assert_eq!(database.locations().lookup(address(network)).asn, Some(record_index(network) + 1));
+    }
 }
 
 #[test]

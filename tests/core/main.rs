@@ -82,6 +82,7 @@ mod scheduled_overrides;
 mod secondaries;
 mod segment_mismatch;
 mod series;
+mod shared_tries;
 mod short_ttl;
 mod spread_answers;
 mod starting_nodes;

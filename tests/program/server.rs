@@ -23,6 +23,8 @@ mod failback;
 #[cfg(target_os = "linux")]
 mod file_limit;
 mod file_watcher;
+#[cfg(target_os = "linux")]
+mod geo_memory;
 mod git_sync;
 pub(crate) mod handover;
 mod incident_report;

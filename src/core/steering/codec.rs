@@ -1,4 +1,4 @@
-//! Serializes a compiled policy map, so that the next start does not have to compile it again.
+//! Serializes compiled policy maps, so that the next start does not have to compile them again.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -6,20 +6,39 @@ use std::sync::Arc;
 use super::client_classes::{AllowedClusters, RankedList};
 use super::compile::{LongPrefix, PolicyMap};
 use super::exact_prefixes::ExactLists;
-use super::ranker::{ClassGranularity, NO_VANTAGE};
+use super::ranker::ClassGranularity;
 use super::rules::SpreadPrefixLen;
 use super::unused_rules::UnusedRules;
 use crate::topology::cluster::ClusterId;
-use crate::topology::geo::codec::{BinaryReader, BinaryWriter};
+use crate::topology::geo::codec::{BinaryReader, BinaryWriter, ByteSink};
 use crate::topology::geo::location::Prefix;
 use crate::topology::geo::prefix_map::PrefixMap;
+use crate::topology::geo::prefix_map::merge::{decode_maps, encode_maps};
+
+/// Serializes maps with their fingerprints. A trie that several maps share is written once.
+pub fn encode_policy_maps(maps: &[(u128, PolicyMap)], sink: ByteSink<'_>) {
+    BinaryWriter::stream(sink, |out| {
+        encode_maps(maps.iter().map(|(_, map)| map.v4.clone()), out);
+        encode_maps(maps.iter().map(|(_, map)| map.v6.clone()), out);
+        for (fingerprint, map) in maps {
+            out.write_u128(*fingerprint);
+            map.encode(out);
+        }
+    });
+}
+
+/// Deserializes the output of [`encode_policy_maps`]. Returns `None` if it is truncated or has trailing bytes.
+pub fn decode_policy_maps(bytes: &[u8]) -> Option<Vec<(u128, PolicyMap)>> {
+    let reader = &mut BinaryReader(bytes);
+    let prefix_maps = decode_maps(reader)?.into_iter().zip(decode_maps(reader)?);
+    let maps = prefix_maps.map(|(v4, v6)| Some((reader.read_u128()?, PolicyMap::decode(reader, v4, v6)?)));
+    let maps = maps.collect::<Option<_>>()?;
+    reader.0.is_empty().then_some(maps)
+}
 
 impl PolicyMap {
-    /// Serializes this map from client address to cluster preference list to the binary format that
-    /// [`PolicyMap::decode`] reads.
-    pub fn encode(&self) -> Vec<u8> {
-        let mut out = BinaryWriter::default();
-        out.0.reserve(self.memory_bytes() + self.memory_bytes() / 8);
+    /// Writes everything except the prefix maps.
+    fn encode(&self, out: &mut BinaryWriter) {
         out.write_u32(self.lists.len() as u32);
         for RankedList { clusters, costs_ms, path_ms, allowed, is_unlocated } in &self.lists {
             out.write_u16(clusters.len() as u16);
@@ -32,9 +51,7 @@ impl PolicyMap {
             });
             out.write_u8((*is_unlocated).into());
         }
-        self.v4.encode(&mut out);
-        self.v6.encode(&mut out);
-        self.exact.encode(&mut out);
+        self.exact.encode(out);
         self.list_weights
             .iter()
             .flat_map(|weights| weights.iter())
@@ -42,30 +59,23 @@ impl PolicyMap {
         out.write_bytes(&[self.spread.ipv4, self.spread.ipv6]);
         out.write_u32(self.long_prefixes.len() as u32);
         for LongPrefix { prefix, subnet, applies_to_subnet } in &self.long_prefixes {
-            encode_prefix(*prefix, &mut out);
-            encode_prefix(*subnet, &mut out);
+            encode_prefix(*prefix, out);
+            encode_prefix(*subnet, out);
             out.write_u8((*applies_to_subnet).into());
         }
         let ClassGranularity { head_len: head, min_unlisted: unnamed, compare_gaps: gaps } = self.granularity;
         out.write_bytes(&[head as u8, unnamed as u8, gaps.into()]);
-        self.unused_rules.encode(&mut out);
-        // A map without vantage points and shares ends here, like maps from versions that had neither.
-        out.write_bytes(&self.vantages);
-        if !self.shares.is_empty() {
-            let padding_len = if self.vantages.is_empty() { self.lists.len() } else { 0 };
-            out.write_bytes(&vec![NO_VANTAGE; padding_len]);
-            out.write_bytes(&self.shares);
+        self.unused_rules.encode(out);
+        for per_list in [&self.vantages, &self.shares] {
+            out.write_u32(per_list.len() as u32);
+            out.write_bytes(per_list);
         }
-        out.0
     }
 
-    /// Deserializes a map from client address to cluster preference list that `encode` wrote. Returns `None`
-    /// if the input is truncated or has trailing bytes.
-    pub fn decode(bytes: &[u8]) -> Option<PolicyMap> {
-        let reader = &mut BinaryReader(bytes);
+    /// Reads what `encode` wrote. Returns `None` if the input is truncated.
+    fn decode(reader: &mut BinaryReader<'_>, v4: PrefixMap, v6: PrefixMap) -> Option<PolicyMap> {
         let count = reader.read_u32()?;
         let lists: Vec<RankedList> = (0..count).map(|_| decode_list(reader)).collect::<Option<_>>()?;
-        let (v4, v6) = (PrefixMap::decode(reader)?, PrefixMap::decode(reader)?);
         let exact = ExactLists::decode(reader)?;
         let mut decode_weights =
             || (0..count).map(|_| Some(f64::from_bits(reader.read_u64()?))).collect::<Option<_>>();
@@ -86,11 +96,12 @@ impl PolicyMap {
             compare_gaps: reader.read_u8()? != 0,
         };
         let unused_rules = UnusedRules::decode(reader)?;
-        let rest = std::mem::take(&mut reader.0);
-        let has_valid_len = [0, lists.len(), 2 * lists.len()].contains(&rest.len());
-        let (vantages, shares) = rest.split_at_checked(lists.len()).unwrap_or_default();
-        let (vantages, shares, split): (Arc<[u8]>, _, _) = (vantages.into(), shares.into(), None);
-        let map = PolicyMap {
+        let mut decode_per_list = || {
+            let len = reader.read_u32()?;
+            reader.read_bytes(len as usize).map(Arc::<[u8]>::from)
+        };
+        let (vantages, shares, split) = (decode_per_list()?, decode_per_list()?, None);
+        Some(PolicyMap {
             lists,
             vantages,
             shares,
@@ -103,8 +114,7 @@ impl PolicyMap {
             long_prefixes: decode_long_prefix,
             granularity,
             unused_rules,
-        };
-        has_valid_len.then_some(map)
+        })
     }
 }
 

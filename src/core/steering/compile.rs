@@ -141,7 +141,10 @@ impl PolicyMap {
     #[inline]
     pub(crate) fn list_for_resolver(&self, address: IpAddr) -> u32 {
         let exact = if self.exact.is_empty() { None } else { self.exact.lookup(address) };
-        exact.unwrap_or_else(|| self.lookup(address).list)
+        exact.unwrap_or_else(|| match address {
+            IpAddr::V4(v4) => self.v4.get_value(u64::from(v4.to_bits()) << 32),
+            IpAddr::V6(v6) => self.v6.get_value((v6.to_bits() >> 64) as u64),
+        })
     }
 
     /// Returns the index of the vantage point (a region from which the fleet measures paths to clusters)
@@ -237,17 +240,10 @@ impl FamilyMapBuilder<'_> {
         });
         let (start, list) = current_run.expect("the routing map has a segment that starts at address 0");
         subnets.add_range(start, last_address(family), list);
-        let compute_weights = || {
-            list_weights(
-                self.list_count,
-                family,
-                subnets.keyed_runs(),
-                &located_ranges(family, self.locations),
-            )
-        };
-        let (weights, map) =
-            join(compute_weights, || PrefixMap::new(subnets.keyed_runs(), subnets.prefix_len));
-        (map, subnets.exact, weights.into())
+        let (map, exact) = subnets.finish();
+        let weights =
+            list_weights(self.list_count, family, map.runs(), &located_ranges(family, self.locations));
+        (map, exact, weights.into())
     }
 }
 

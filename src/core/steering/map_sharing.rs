@@ -2,7 +2,7 @@
 //! cluster names. A reload also reuses the maps of the current plan.
 //!
 //! A platform typically has one policy per service, all with clusters at the same sites, and geographic
-//! ranking depends only on the sites.
+//! ranking depends only on the sites. Policies that do differ still share their address tries.
 
 use std::collections::HashMap;
 use std::hash::{Hash, Hasher};
@@ -13,10 +13,13 @@ use super::client_classes::RankedList;
 use super::compile::{PolicyMap, compile_policy};
 use super::distance::DistanceModel;
 use super::rules::{Policy, RttSource, RuleOrder};
+use crate::base::parallel::join;
 use crate::topology::cluster::{ClusterId, Inventory};
 use crate::topology::geo::backbone::GRAPH_TEXT;
 use crate::topology::geo::location::GeoPoint;
 use crate::topology::geo::location_table::LocationTable;
+use crate::topology::geo::prefix_map::PrefixMap;
+use crate::topology::geo::prefix_map::merge::PrefixMapMerger;
 
 /// The inputs from which a map is compiled: a policy and the clusters that it may choose.
 #[derive(Clone, Copy, Debug)]
@@ -115,6 +118,21 @@ impl PolicyMapInput<'_> {
     }
 }
 
+/// Collects `maps`, and makes them share one address trie per family. Each map's own tries are freed before the
+/// next map is taken. Returns `None` if a map is `None`.
+pub(crate) fn share_tries(maps: impl Iterator<Item = Option<PolicyMap>>) -> Option<Vec<PolicyMap>> {
+    let (mut v4, mut v6) = (PrefixMapMerger::default(), PrefixMapMerger::default());
+    let (placeholder, mut collected) = (PrefixMap::new_zeroed(), Vec::new());
+    for map in maps {
+        let map = map?;
+        collected.push(PolicyMap { v4: placeholder.clone(), v6: placeholder.clone(), ..map });
+        join(|| v4.add(map.v4), || v6.add(map.v6));
+    }
+    let (v4, v6) = join(|| v4.finish(), || v6.finish());
+    let prefix_maps = v4.into_iter().zip(v6);
+    Some(collected.into_iter().zip(prefix_maps).map(|(map, (v4, v6))| PolicyMap { v4, v6, ..map }).collect())
+}
+
 /// Returns a copy of a client-to-cluster map with each cluster ID replaced by its index in `candidates`, so
 /// that equivalent policies can reuse it through [`PolicyMapInput::instantiate`]. Removes any percentage
 /// traffic split. The cluster preference lists are copied; the prefix maps are shared with the original.
@@ -144,10 +162,12 @@ fn remap_clusters(map: &PolicyMap, new_id: impl Fn(ClusterId) -> ClusterId) -> P
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::steering::codec::{decode_policy_maps, encode_policy_maps};
     use crate::steering::prefix_match::tests::{prefix_rule, test_policy};
     use crate::steering::rank::tests::{location_at, test_inventory};
     use crate::steering::rules::{ClientMatch, PolicyRule, RttRow, SpreadPrefixLen};
     use crate::topology::cluster::Cluster;
+    use crate::topology::geo::codec::collect_bytes;
     use crate::topology::geo::location::{Continent, Country, Prefix};
     use crate::topology::geo::location_table::LocationRange;
 
@@ -225,11 +245,11 @@ mod tests {
         assert!(!separate.long_prefixes.is_empty() && !separate.exact.is_empty());
         assert_same(&ours.instantiate(&to_shareable(&separate, ours.candidates)), &separate);
         // The map must also survive an encode/decode round trip.
-        let bytes = separate.encode();
-        assert_same(&PolicyMap::decode(&bytes).unwrap(), &separate);
+        let bytes = collect_bytes(|sink| encode_policy_maps(&[(7, separate.clone())], sink));
+        assert_same(&decode_policy_maps(&bytes).unwrap()[0].1, &separate);
         let truncated_lens = (0..bytes.len()).step_by(997).chain([bytes.len() - 1]);
-        truncated_lens.for_each(|len| assert!(PolicyMap::decode(&bytes[..len]).is_none()));
-        assert!(PolicyMap::decode(&[&bytes[..], &[0]].concat()).is_none());
+        truncated_lens.for_each(|len| assert!(decode_policy_maps(&bytes[..len]).is_none()));
+        assert!(decode_policy_maps(&[&bytes[..], &[0]].concat()).is_none());
     }
 
     #[test]

@@ -11,8 +11,8 @@
 //! segments, client_classes, subnets, exact_prefixes   the stages of compilation
 //! unused_rules      rules that apply to no client, with reasons
 //! compile           all locations -> PolicyMap: address -> (ranked list, scope)
-//! map_sharing       policies with clusters at the same sites share a PolicyMap
-//! codec             serializes a PolicyMap for the next start
+//! map_sharing       policies with clusters at the same sites share a PolicyMap, and all share an address trie
+//! codec             serializes the PolicyMaps for the next start
 //! shares            percentage splits: one ranked list -> one list per group of clusters
 //! slots             address -> one of 64 slots, one of 4096 node slots, and one of 1000 buckets
 //! node_assignment   node slot -> the nodes of a pool
@@ -36,7 +36,7 @@ pub mod balance;
 pub mod choose;
 pub mod client;
 pub mod client_classes;
-mod codec;
+pub mod codec;
 pub mod compile;
 pub mod distance;
 pub(crate) mod exact_prefixes;

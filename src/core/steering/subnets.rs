@@ -5,6 +5,7 @@ use super::exact_prefixes::ExactRuns;
 use super::prefix_match::{policy_prefixes, prefix_bounds};
 use super::rules::Policy;
 use crate::topology::cluster::IpFamily;
+use crate::topology::geo::prefix_map::{PrefixMap, PrefixMapBuilder};
 use crate::topology::geo::subnet_locations::{SUBNET_LEN_V4, SUBNET_LEN_V6};
 
 /// The longest IPv4 scope prefix, and the longest client subnet that RFC 7871 §11.1 recommends.
@@ -20,15 +21,14 @@ pub(super) const SUBNET_SHIFT_V6: u32 = 128 - SCOPE_MAX_V6 as u32;
 /// a const parameter, it makes the 128-bit shifts fast.
 pub(super) struct SubnetListBuilder<const SHIFT: u32> {
     /// The prefix length of a subnet.
-    pub(super) prefix_len: u8,
-    /// The first subnet and the list of each run of subnets with the same list.
-    runs: Vec<(u64, u32)>,
+    prefix_len: u8,
+    map: PrefixMapBuilder,
     /// The ranges of the subnet in progress: first address, last address, list.
     pending_ranges: Vec<(u128, u128, u32)>,
     /// The subnets that contain a longer policy prefix, sorted.
     split_subnets: Vec<u64>,
     /// The exact lists within split subnets.
-    pub(super) exact: ExactRuns,
+    exact: ExactRuns,
 }
 
 impl<const SHIFT: u32> SubnetListBuilder<SHIFT> {
@@ -51,7 +51,7 @@ impl<const SHIFT: u32> SubnetListBuilder<SHIFT> {
         split_subnets.dedup();
         SubnetListBuilder {
             prefix_len,
-            runs: Vec::new(),
+            map: PrefixMapBuilder::new(prefix_len),
             pending_ranges: Vec::new(),
             split_subnets,
             exact: ExactRuns::default(),
@@ -110,14 +110,11 @@ impl<const SHIFT: u32> SubnetListBuilder<SHIFT> {
     /// Records that the subnets from `subnet` on get the cluster preference list with index `list`, unless
     /// the previous subnets already do.
     fn push_run(&mut self, subnet: u64, list: u32) {
-        if self.runs.last().is_none_or(|run| run.1 != list) {
-            self.runs.push((subnet, list));
-        }
+        self.map.push(subnet << (64 - self.prefix_len), list);
     }
 
-    /// Returns each run of subnets with the same cluster preference list, as the leading 64 bits of its first
-    /// address and the list's index.
-    pub(super) fn keyed_runs(&self) -> impl Iterator<Item = (u64, u32)> {
-        self.runs.iter().map(|&(subnet, list)| (subnet << (64 - self.prefix_len), list))
+    /// Returns the map from subnets to lists, and the exact lists within split subnets.
+    pub(super) fn finish(self) -> (PrefixMap, ExactRuns) {
+        (self.map.finish(), self.exact)
     }
 }

@@ -17,7 +17,7 @@ pub fn local_file_system() -> FileSystem<'static> {
 /// The maximum file size, enough for 2 million lines. Only GeoIP databases may be larger.
 const MAX_FILE_BYTES: u64 = 128 << 20;
 /// The maximum size of a GeoIP database. Real ones are smaller.
-const MAX_DATABASE_BYTES: u64 = 4 << 30;
+pub(super) const MAX_DATABASE_BYTES: u64 = 4 << 30;
 
 /// Reads an entire file.
 ///

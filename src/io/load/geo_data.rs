@@ -1,46 +1,53 @@
 //! Reads the geolocation sources: GeoIP databases and geofeeds.
 
+use std::fs::File;
+use std::io;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use serde::{Deserialize, Serialize};
 
 use super::archive::extract_database;
-use super::disk::read_file;
-use super::map_cache::{self, CachedDatabaseInfo, FileSignature};
+use super::database_file::DiskDatabase;
+use super::disk::{open_regular_file, read_file};
+use super::map_cache::{CachedDatabaseInfo, FileSignature};
+use super::request_tables::RequestTables;
 use steerdns_config::diagnostic::{Diagnostic, SourceFile};
 use steerdns_config::document::SpannedValue;
 use steerdns_config::read::FileSystem;
 use steerdns_config::server::GeoipConfig;
 use steerdns_config::tables::csv;
 use steerdns_config::text::archives::ArchiveFormat;
+use steerdns_core::authority::impact::client_locations::ClientLocations;
 use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::steering::client::overlaps_unroutable;
 use steerdns_core::topology::geo::compact_geofeed::CompactGeofeed;
-use steerdns_core::topology::geo::database::{DatabaseError, GeoDatabase};
-use steerdns_core::topology::geo::embedded::BuiltinTable;
+use steerdns_core::topology::geo::database::GeoDatabase;
+use steerdns_core::topology::geo::embedded::{BuiltinTable, DecompressedTable};
 use steerdns_core::topology::geo::geofeed::Geofeed;
 use steerdns_core::topology::geo::location::Prefix;
 use steerdns_core::topology::geo::location_table::LocationTable;
+use steerdns_core::topology::geo::mmdb_file::RandomAccessFile;
 use steerdns_core::topology::geo::sources::lookup_in_each_source;
 use steerdns_core::topology::geo::subnet_locations::SubnetLocations;
 
-/// Databases up to this size are cheap enough to read in full. A country database is smaller, and a city
-/// database is far larger.
-const MAX_SMALL_DATABASE_BYTES: u64 = 16 << 20;
+/// Opens a GeoIP database on disk.
+pub type OpenDatabaseFn<'a> = &'a dyn Fn(&Path) -> io::Result<File>;
 
 /// The geolocation data of one load: GeoIP databases, the built-in table and geofeeds.
 #[derive(Debug, Default)]
 pub struct GeoData {
-    /// The configured GeoIP databases.
+    /// The configured GeoIP databases. After a load with a map cache, they have only their metadata.
     pub databases: Vec<GeoDatabase>,
     /// The built-in table, if in use. It is consulted after the databases.
     pub builtin: Option<BuiltinTable>,
     /// The configured geofeeds.
     pub geofeeds: Vec<Arc<LoadedGeofeed>>,
     /// The database files, including those that this load did not need to read.
-    pub(super) database_files: Vec<FileChecksum>,
+    pub(super) database_files: Vec<CachedDatabaseInfo>,
+    /// `None` if they are not cached and the load could not read the databases.
+    pub(super) request_tables: Option<Arc<RequestTables>>,
 }
 
 /// A parsed geofeed. It is reused as long as its file's contents are unchanged.
@@ -60,10 +67,20 @@ pub struct LoadedGeofeed {
 #[derive(Debug, Default)]
 pub struct ActiveGeoSources {
     geofeeds: Vec<Arc<LoadedGeofeed>>,
-    databases: Vec<FileChecksum>,
+    databases: Vec<ActiveDatabase>,
     builtin: Option<BuiltinTable>,
-    /// Held while reading databases, because each takes as much memory as its file size.
-    read_lock: Mutex<()>,
+    /// The built-in table, from the first explanation on.
+    decompressed_builtin: OnceLock<DecompressedTable>,
+    request_tables: Option<Arc<RequestTables>>,
+}
+
+/// A database file of the active configuration.
+#[derive(Debug)]
+struct ActiveDatabase {
+    info: CachedDatabaseInfo,
+    /// The signature that the file had when its checksum was last computed, and whether the checksum matched.
+    /// Locked while the file is read, because an archive is unpacked in memory.
+    last_check: Mutex<Option<(FileSignature, bool)>>,
 }
 
 /// A file's path and a checksum of its contents.
@@ -102,6 +119,15 @@ impl GeoData {
         LocationTable::from_sources(self.databases.iter().chain(&builtin), &geofeeds)
     }
 
+    /// Builds the same table as [`GeoData::build_location_table`] in less memory, by moving the locations out
+    /// of the databases.
+    pub(super) fn take_location_table(&mut self) -> LocationTable {
+        let geofeeds: Vec<Geofeed> = self.geofeeds.iter().map(|feed| feed.packed.to_geofeed()).collect();
+        let databases = self.databases.iter_mut().map(GeoDatabase::take_locations);
+        let builtin = self.builtin.into_iter().map(BuiltinTable::load_locations);
+        LocationTable::from_tables(databases.chain(builtin), &geofeeds)
+    }
+
     /// Reads and parses the GeoIP databases that `geoip` lists into `self`, and adds failures to
     /// `diagnostics`. Returns each one's checksum, file metadata and build time, so that a later load can
     /// tell whether it has changed.
@@ -109,15 +135,26 @@ impl GeoData {
         &mut self,
         geoip: &GeoipConfig,
         file_system: FileSystem<'_>,
+        open_database: Option<OpenDatabaseFn<'_>>,
         diagnostics: &mut Vec<Diagnostic>,
     ) -> Vec<CachedDatabaseInfo> {
         let mut records = Vec::new();
         for path in &geoip.databases {
             let signature = FileSignature::from_path(&path.value).ok(); // Taken first, so that a later change is detected.
-            let Some(bytes) = read_source_file(path, file_system, diagnostics) else { continue };
-            let file = FileChecksum::new(&path.value, &bytes);
-            let (name, is_archive) = (path.value.to_string_lossy(), ArchiveFormat::detect(&bytes).is_some());
-            match extract_database(&name, bytes).and_then(|bytes| GeoDatabase::parse(&name, bytes)) {
+            let name = path.value.to_string_lossy();
+            let on_disk = open_database.and_then(|open| DiskDatabase::new(open(&path.value).ok()?));
+            let on_disk = on_disk.and_then(|file| Some((file.compute_checksum().ok()?, file)));
+            let (file, is_archive, result) = if let Some((checksum, file)) = on_disk {
+                (FileChecksum { path: path.value.clone(), checksum }, false, GeoDatabase::read(&name, &file))
+            } else {
+                let Some(bytes) = read_source_file(path, file_system, diagnostics) else { continue };
+                (
+                    FileChecksum::new(&path.value, &bytes),
+                    ArchiveFormat::detect(&bytes).is_some(),
+                    extract_database(&name, bytes).and_then(|bytes| GeoDatabase::parse(&name, bytes)),
+                )
+            };
+            match result {
                 Ok(database) => {
                     if is_archive {
                         let message = format!(
@@ -208,19 +245,34 @@ impl LoadedGeofeed {
 impl ActiveGeoSources {
     /// Retains the geolocation sources of a loaded configuration, for explaining answers later. Keeps the
     /// geofeeds in memory, but only the paths and checksums of the GeoIP databases.
-    pub fn new(GeoData { geofeeds, database_files: files, builtin, .. }: GeoData) -> ActiveGeoSources {
-        ActiveGeoSources { geofeeds, databases: files, builtin, read_lock: Mutex::default() }
+    pub fn new(
+        GeoData { geofeeds, database_files, builtin, request_tables, .. }: GeoData,
+    ) -> ActiveGeoSources {
+        let activate = |info: CachedDatabaseInfo| ActiveDatabase {
+            last_check: Mutex::new(info.signature.clone().map(|signature| (signature, true))),
+            info,
+        };
+        let databases = database_files.into_iter().map(activate).collect();
+        ActiveGeoSources {
+            geofeeds,
+            databases,
+            builtin,
+            decompressed_builtin: OnceLock::new(),
+            request_tables,
+        }
     }
 
     /// Returns the locations within the /24 or /56 that contains `address`, and what each GeoIP database and
-    /// geofeed says about them. The cost does not depend on the size of the geofeeds.
+    /// geofeed says about them. The cost does not depend on the size of the geofeeds or of uncompressed
+    /// databases.
     ///
     /// # Errors
     /// Returns a message if a database cannot be read or has changed since it was loaded.
     pub fn lookup_vicinity(&self, address: IpAddr) -> Result<SubnetLocations, String> {
-        let parse_around = |name: &str, bytes: Vec<u8>| GeoDatabase::parse_subnet(address, name, &bytes);
-        let mut databases = self.read_databases(parse_around)?;
-        databases.extend(self.builtin.map(|table| table.load_database().restrict_to_subnet(address)));
+        let databases = (0..self.databases.len()).map(|index| self.read_subnet(index, address));
+        let mut databases = databases.collect::<Result<Vec<_>, _>>()?;
+        let builtin = self.builtin.map(|table| self.decompressed_builtin.get_or_init(|| table.decompress()));
+        databases.extend(builtin.map(|table| table.read_subnet(address)));
         let geofeeds: Vec<Geofeed> =
             self.geofeeds.iter().map(|feed| feed.packed.extract_subnet(address)).collect();
         // An address's location depends only on the entries around it.
@@ -230,29 +282,15 @@ impl ActiveGeoSources {
         }))
     }
 
-    /// Builds the table that maps every IP address to a location, from the GeoIP databases and geofeeds in
-    /// use. Reads the databases in full.
+    /// Returns the country and grid cell of every client, without reading a database.
     ///
     /// # Errors
-    /// Same as [`ActiveGeoSources::lookup_vicinity`].
-    pub fn build_location_table(&self) -> Result<LocationTable, String> {
-        let geofeeds: Vec<Geofeed> = self.geofeeds.iter().map(|feed| feed.packed.to_geofeed()).collect();
-        let mut databases = self.read_databases(GeoDatabase::parse)?;
-        databases.extend(self.builtin.map(BuiltinTable::load_database));
-        Ok(LocationTable::from_sources(&databases, &geofeeds))
-    }
-
-    /// Returns the address-to-location table if that is possible without loading a large GeoIP database into
-    /// memory: from the cache in `state_dir`, or else by merging small databases and the geofeeds.
-    pub fn location_table_if_cheap(&self, state_dir: &Path) -> Option<LocationTable> {
-        let checksums: Vec<u64> = self.databases.iter().map(|file| file.checksum).collect();
-        let is_small =
-            checksums.iter().all(|checksum| checksum & u64::from(u32::MAX) <= MAX_SMALL_DATABASE_BYTES);
-        let cached = map_cache::read_cached_locations(
-            state_dir,
-            map_cache::geo_fingerprint_from_checksums(self.builtin, checksums, &self.geofeeds),
-        );
-        cached.or_else(|| is_small.then(|| self.build_location_table().ok())?)
+    /// Returns a message if they cannot be read from the map cache.
+    pub fn client_locations(&self) -> Result<ClientLocations, String> {
+        let locations = self.request_tables()?.read_client_locations();
+        locations.map_err(|error| {
+            format!("cannot read the client locations from the map cache ({error}); restart the server")
+        })
     }
 
     /// Returns whether the built-in country table is in use, so that most clients are located only by
@@ -270,30 +308,51 @@ impl ActiveGeoSources {
     /// region-level GeoIP table if it is in use. Nameservers compare them to detect that they use different
     /// geolocation data.
     pub fn checksums(&self) -> impl Iterator<Item = u64> {
-        let files = self.geofeeds.iter().map(|feed| &feed.file).chain(&self.databases);
+        let files = self
+            .geofeeds
+            .iter()
+            .map(|feed| &feed.file)
+            .chain(self.databases.iter().map(|database| &database.info.read));
         // The country table is omitted, because fleet members with earlier releases do not report it.
         let regions = self.builtin.filter(|table| *table == BuiltinTable::Regions);
         files.map(|file| file.checksum).chain(regions.map(BuiltinTable::fingerprint))
     }
 
-    /// Reads and decompresses each GeoIP database file of the active configuration, and passes its path and
-    /// bytes to `parse`. Fails if a file has changed since the configuration was loaded.
-    fn read_databases(
-        &self,
-        parse: impl Fn(&str, Vec<u8>) -> Result<GeoDatabase, DatabaseError>,
-    ) -> Result<Vec<GeoDatabase>, String> {
-        let _guard = lock_ignore_poison(&self.read_lock);
-        let read_database = |expected: &FileChecksum| {
-            let (path, name) = (&expected.path, expected.path.to_string_lossy());
-            let bytes = read_file(path).map_err(|error| format!("cannot read `{name}`: {error}"))?;
-            if FileChecksum::new(path, &bytes) != *expected {
-                return Err(format!("`{name}` has changed since it was loaded; run `steerdns reload`"));
-            }
-            extract_database(&name, bytes)
-                .and_then(|bytes| parse(&name, bytes))
-                .map_err(|error| error.to_string())
+    fn request_tables(&self) -> Result<&RequestTables, &'static str> {
+        let missing =
+            "the GeoIP data is missing from the map cache; fix the databases, and run `steerdns reload`";
+        self.request_tables.as_deref().ok_or(missing)
+    }
+
+    /// Reads the /24 or /56 of `address` from the database with this index. Fails if its file has changed since
+    /// the configuration was loaded.
+    fn read_subnet(&self, index: usize, address: IpAddr) -> Result<GeoDatabase, String> {
+        let ActiveDatabase { info, last_check } = &self.databases[index];
+        let (path, name) = (&info.read.path, info.read.path.to_string_lossy());
+        let read_error = |error: io::Error| format!("cannot read `{name}`: {error}");
+        let mut last_check = lock_ignore_poison(last_check);
+        // Opened first, so that a file that replaces it afterward is not read unchecked.
+        let file = open_regular_file(path).map_err(read_error)?;
+        let signature = FileSignature::from_path(path).map_err(read_error)?;
+        let is_unchanged = match (&*last_check, &info.signature) {
+            (Some((checked, is_unchanged)), _) if *checked == signature => *is_unchanged,
+            (_, Some(loaded)) if loaded.has_other_contents(&signature) => false,
+            _ => last_check.insert((signature, info.verify_checksum().map_err(read_error)?)).1,
         };
-        self.databases.iter().map(read_database).collect()
+        if !is_unchanged {
+            return Err(format!("`{name}` has changed since it was loaded; run `steerdns reload`"));
+        }
+        let tables = self.request_tables()?;
+        let read = |file: &dyn RandomAccessFile| {
+            tables.with_record_table(index, |records| GeoDatabase::read_subnet(&name, file, records, address))
+        };
+        let database = match DiskDatabase::new(file) {
+            Some(file) => read(&file),
+            None => {
+                extract_database(&name, read_file(path).map_err(read_error)?).and_then(|bytes| read(&bytes))
+            }
+        };
+        database.map_err(|error| error.to_string())
     }
 }
 

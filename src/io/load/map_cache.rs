@@ -4,15 +4,20 @@
 //!
 //! ```text
 //! maps/databases.json        each database's checksum and file signature when it was last read
-//! maps/<fingerprint>.map     a compiled policy; the fingerprint covers the policy, its clusters' sites, and all GeoIP sources
-//! maps/<fingerprint>.places  the location table; the fingerprint covers all GeoIP sources: databases, built-in table, geofeeds
+//! maps/<sources><maps>.map   all compiled policies, which share their address tries
+//! maps/<sources>.places      the location table
+//! maps/<sources>.areas       the client locations for the world map
+//! maps/<sources><n>.records  the record table of the nth database, for explanations
 //! ```
+//!
+//! `<sources>` is a hash of all GeoIP sources: databases, built-in table and geofeeds. `<maps>` is a hash of
+//! the maps' fingerprints.
 //!
 //! At startup, databases whose files look unchanged are trusted, and are verified only after the server has
 //! started answering: see [`MapCacheUpdate`].
 
-use std::collections::HashSet;
-use std::fs::{self, File};
+use std::collections::{BTreeMap, HashMap};
+use std::fs;
 use std::hash::{Hash, Hasher};
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
@@ -22,15 +27,21 @@ use std::time::{Duration, UNIX_EPOCH};
 use serde::{Deserialize, Serialize};
 use siphasher::sip::SipHasher13;
 
-use super::disk::{open_regular_file, read_with_limit};
+use super::cache_file::{
+    MAX_CACHE_BYTES, read_cache_file, read_checksummed, replace_without_sync, write_checksummed,
+};
+use super::database_file::compute_checksum;
+use super::disk::open_regular_file;
 use super::geo_data::{FileChecksum, GeoData, LoadedGeofeed};
 use super::parse_cache::ClustersParseCache;
+use super::request_tables::RequestTables;
 use steerdns_config::document::SpannedValue;
 use steerdns_core::authority::plan::input::VERSION;
 use steerdns_core::authority::plan::{Plan, RoutingMap};
 use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::base::private_dir;
 use steerdns_core::observability::alert::evaluate::DatabaseBuildDate;
+use steerdns_core::steering::codec::{decode_policy_maps, encode_policy_maps};
 use steerdns_core::steering::compile::PolicyMap;
 use steerdns_core::steering::map_sharing::to_shareable;
 use steerdns_core::steering::node_assignment::AssignmentCache;
@@ -42,18 +53,15 @@ pub(crate) const CACHE_DIR: &str = "maps";
 const DATABASES_FILE: &str = "databases.json";
 const MAP_EXTENSION: &str = "map";
 const LOCATIONS_EXTENSION: &str = "places";
+const AREAS_EXTENSION: &str = "areas";
+const RECORDS_EXTENSION: &str = "records";
 /// The first bytes of a map file. The last byte is the format version.
-const MAP_MAGIC: [u8; 8] = *b"steermp\x04";
+const MAP_MAGIC: [u8; 8] = *b"steermp\x05";
 /// The first bytes of a location table file. The last byte is the format version.
 const LOCATIONS_MAGIC: [u8; 8] = *b"steerpl\x01";
 /// How much of the end of a database is checked for changes. Its metadata, including the build time, is
 /// stored there.
 const TAIL_BYTES: u64 = 4096;
-/// The maximum total size of the maps and location table on disk. Whatever does not fit is rebuilt at each
-/// start.
-const MAX_CACHE_BYTES: u64 = 1 << 30;
-/// The read buffer size for verifying a file's checksum.
-const CHUNK_BYTES: usize = 1 << 20;
 
 /// What is recorded about a GeoIP database when it is read.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -95,6 +103,7 @@ struct MapCacheState {
     geofeeds: Vec<Arc<LoadedGeofeed>>,
     active_maps: Vec<Arc<RoutingMap>>,
     orders: AssignmentCache,
+    request_tables: Option<Arc<RequestTables>>,
 }
 
 impl MapCache {
@@ -119,23 +128,26 @@ impl MapCache {
         unchanged.collect()
     }
 
-    /// Looks up a policy's compiled map from client addresses to clusters by `fingerprint`, the hash of its
-    /// inputs, in memory and then on disk. Returns `None` if it is not cached. The map identifies each
-    /// cluster by its position among those that the policy may choose, not by ID: see [`to_shareable`].
-    pub(super) fn find_map(&self, state_dir: &Path, fingerprint: u128) -> Option<PolicyMap> {
-        let active = lock_ignore_poison(&self.state)
-            .active_maps
-            .iter()
-            .find(|map| map.fingerprint == Some(fingerprint))
-            .cloned();
-        match active {
-            Some(map) => Some(to_shareable(&map.policy_map, &map.candidates)),
-            None => read_checksummed(
-                &cache_file_path(state_dir, fingerprint, MAP_EXTENSION),
-                MAP_MAGIC,
-                PolicyMap::decode,
-            ),
+    /// Returns compiled maps by their fingerprints, in the form of [`to_shareable`]: the active maps or, before
+    /// the first load, the maps on disk that were compiled from the same geolocation sources.
+    pub(super) fn find_maps(&self, state_dir: &Path, geo_fingerprint: u64) -> HashMap<u128, PolicyMap> {
+        let active = lock_ignore_poison(&self.state).active_maps.clone();
+        if !active.is_empty() {
+            let maps = distinct_maps(&active).into_iter();
+            return maps.map(|(key, map)| (key, to_shareable(&map.policy_map, &map.candidates))).collect();
         }
+        let entries = fs::read_dir(state_dir.join(CACHE_DIR)).into_iter().flatten().flatten();
+        let paths = entries.map(|entry| entry.path()).filter(|path| {
+            path.extension().is_some_and(|extension| extension == MAP_EXTENSION)
+                && parse_file_key(path).is_some_and(|key| (key >> 64) as u64 == geo_fingerprint)
+        });
+        paths.filter_map(|path| read_checksummed(&path, MAP_MAGIC, decode_policy_maps)).flatten().collect()
+    }
+
+    /// Returns the tables with these [`request_table_paths`], if they are active or on disk.
+    pub(super) fn find_request_tables(&self, paths: Vec<PathBuf>) -> Option<Arc<RequestTables>> {
+        let active = lock_ignore_poison(&self.state).request_tables.clone();
+        active.filter(|tables| tables.paths == paths).or_else(|| RequestTables::open(paths).map(Arc::new))
     }
 
     /// Returns the parsed geofeeds of the configuration being served, so that a reload can reuse unchanged
@@ -154,20 +166,16 @@ impl MapCache {
     /// Caches, for reuse by the next reload, the expensive parts of the compiled configuration `plan`: the
     /// maps from client addresses to clusters, and the order in which clients prefer each cluster's nodes.
     /// Also caches the GeoIP databases' metadata and the geofeeds that they were compiled from.
-    pub(super) fn set_active(
-        &self,
-        plan: &Plan,
-        databases: &[CachedDatabaseInfo],
-        geofeeds: &[Arc<LoadedGeofeed>],
-    ) {
+    pub(super) fn set_active(&self, plan: &Plan, geo_data: &GeoData) {
         let mut cache = lock_ignore_poison(&self.state);
-        cache.geofeeds = geofeeds.to_vec();
+        cache.geofeeds.clone_from(&geo_data.geofeeds);
+        cache.request_tables.clone_from(&geo_data.request_tables);
         cache.active_maps.clone_from(&plan.maps);
         let orders = plan.assignments.iter().flatten().map(|assignment| {
             (assignment.node_assignment.fingerprint(), Arc::clone(&assignment.node_assignment))
         });
         cache.orders = orders.collect();
-        cache.databases = Some(databases.to_vec());
+        cache.databases = Some(geo_data.database_files.clone());
     }
 
     /// Drops the cached checksum and build time of the GeoIP database at `path`, whose contents turned out to
@@ -185,10 +193,14 @@ fn read_database_index(state_dir: &Path) -> Option<Vec<CachedDatabaseInfo>> {
     serde_json::from_slice(&read_cache_file(&state_dir.join(CACHE_DIR).join(DATABASES_FILE)).ok()?).ok()
 }
 
-/// Reads a file in [`CACHE_DIR`]. Rejects a file larger than the limit for the whole cache, which a corrupt
-/// file system may report.
-fn read_cache_file(path: &Path) -> io::Result<Vec<u8>> {
-    read_with_limit(MAX_CACHE_BYTES, open_regular_file(path)?)
+/// Returns one map for each distinct fingerprint.
+fn distinct_maps(maps: &[Arc<RoutingMap>]) -> BTreeMap<u128, &RoutingMap> {
+    maps.iter().filter_map(|map| Some((map.fingerprint?, &**map))).collect()
+}
+
+/// Returns the number that a cache file is named after.
+fn parse_file_key(path: &Path) -> Option<u128> {
+    u128::from_str_radix(path.file_stem()?.to_str()?, 16).ok()
 }
 
 /// Returns the path of a cache file, which is named after `fingerprint` in 32 hex digits.
@@ -196,7 +208,24 @@ fn cache_file_path(state_dir: &Path, fingerprint: u128, extension: &str) -> Path
     state_dir.join(CACHE_DIR).join(format!("{fingerprint:032x}.{extension}"))
 }
 
+/// Returns the [`RequestTables::paths`] for a set of geolocation sources.
+pub(super) fn request_table_paths(
+    state_dir: &Path,
+    geo_fingerprint: u64,
+    database_count: usize,
+) -> Vec<PathBuf> {
+    let key = u128::from(geo_fingerprint);
+    let records = (0..database_count)
+        .map(|index| cache_file_path(state_dir, key << 64 | index as u128, RECORDS_EXTENSION));
+    [cache_file_path(state_dir, key, AREAS_EXTENSION)].into_iter().chain(records).collect()
+}
+
 impl FileSignature {
+    /// Returns whether the files differ in more than their modification time.
+    pub(super) fn has_other_contents(&self, other: &FileSignature) -> bool {
+        (self.size_bytes, self.tail_crc) != (other.size_bytes, other.tail_crc)
+    }
+
     /// Reads the size and modification time of the file at `path`, and checksums its last 4 KiB, so that a
     /// change can be detected without reading the whole file.
     pub(super) fn from_path(path: &Path) -> io::Result<FileSignature> {
@@ -220,39 +249,19 @@ impl CachedDatabaseInfo {
     }
 
     /// Returns whether the GeoIP database file still matches its cached checksum. Reads the whole file.
-    fn verify_checksum(&self) -> io::Result<bool> {
-        let mut file = File::open(&self.read.path)?;
-        let (mut hasher, mut len, mut chunk) = (crc32fast::Hasher::new(), 0, vec![0; CHUNK_BYTES]);
-        loop {
-            match file.read(&mut chunk)? {
-                0 => return Ok(FileChecksum::pack_checksum(hasher.finalize(), len) == self.read.checksum),
-                count => {
-                    hasher.update(&chunk[..count]);
-                    len += count;
-                }
-            }
-        }
+    pub(super) fn verify_checksum(&self) -> io::Result<bool> {
+        Ok(compute_checksum(&open_regular_file(&self.read.path)?, 0)? == self.read.checksum)
     }
 }
 
 /// Returns a hash of all geolocation sources. It is the cache key of the merged address-to-location table,
 /// and part of the key of each compiled client-to-cluster map.
 pub(super) fn geo_fingerprint(databases: &[CachedDatabaseInfo], geo_data: &GeoData) -> u64 {
-    let databases = databases.iter().map(|database| database.read.checksum).collect();
-    geo_fingerprint_from_checksums(geo_data.builtin, databases, &geo_data.geofeeds)
-}
-
-/// Returns a hash of all geolocation sources (built-in table, GeoIP databases and geofeeds), for use as a
-/// cache key. Computes the same hash as [`geo_fingerprint`], but needs only the checksums of the databases.
-pub(super) fn geo_fingerprint_from_checksums(
-    builtin: Option<BuiltinTable>,
-    database_checksums: Vec<u64>,
-    geofeeds: &[Arc<LoadedGeofeed>],
-) -> u64 {
     let mut hasher = SipHasher13::new();
-    let builtin_fingerprint = builtin.map(BuiltinTable::fingerprint);
-    let geofeeds: Vec<u64> = geofeeds.iter().map(|feed| feed.file.checksum).collect();
-    (VERSION, MAP_MAGIC, builtin_fingerprint, database_checksums, geofeeds).hash(&mut hasher);
+    let builtin = geo_data.builtin.map(BuiltinTable::fingerprint);
+    let databases: Vec<u64> = databases.iter().map(|database| database.read.checksum).collect();
+    let geofeeds: Vec<u64> = geo_data.geofeeds.iter().map(|feed| feed.file.checksum).collect();
+    (VERSION, MAP_MAGIC, builtin, databases, geofeeds).hash(&mut hasher);
     hasher.finish()
 }
 
@@ -277,7 +286,8 @@ pub struct MapCacheUpdate {
     /// The hash of all geolocation sources.
     pub(super) geo_fingerprint: u64,
     /// The merged location table, if this load has it. It is large, and is dropped once it is on disk.
-    pub(super) locations: Option<LocationTable>,
+    pub(super) locations: Option<Arc<LocationTable>>,
+    pub(super) request_tables: Option<Arc<RequestTables>>,
     /// Whether the load skipped the databases because their files looked unchanged, so that this update must
     /// verify them.
     pub(super) needs_verification: bool,
@@ -317,95 +327,63 @@ impl MapCacheUpdate {
         self.write_cache_files().map_err(MapCacheError::WriteFailed)
     }
 
-    /// Writes the served client-to-cluster maps, the address-to-location table and the index of GeoIP
-    /// databases to the cache directory, and deletes stale cache files.
+    /// Writes all cache files that are missing, and deletes stale ones.
     fn write_cache_files(&self) -> io::Result<()> {
         let directory = self.state_dir.join(CACHE_DIR);
-        private_dir::create_private_dir(&directory)?;
-        let (mut total_bytes, mut retained) = (0, HashSet::new());
-        for map in &self.maps {
-            let Some(fingerprint) = map.fingerprint.filter(|fingerprint| !retained.contains(fingerprint))
-            else {
-                continue;
-            };
-            total_bytes += map.policy_map.memory_bytes() as u64;
-            if total_bytes > MAX_CACHE_BYTES {
-                break;
-            }
-            retained.insert(fingerprint);
-            let path = cache_file_path(&self.state_dir, fingerprint, MAP_EXTENSION);
-            if !path.exists() {
-                write_checksummed(
-                    &path,
-                    MAP_MAGIC,
-                    &to_shareable(&map.policy_map, &map.candidates).encode(),
-                )?;
-            }
-        }
-        if self.persist_locations(total_bytes)? {
-            retained.insert(self.geo_fingerprint.into());
-        }
+        let maps = private_dir::create_private_dir(&directory).and_then(|()| self.persist_maps());
+        // Runs even after a failure, because it also frees the location table.
+        let saved = self.request_tables.as_ref().map_or(Ok(()), |tables| tables.save());
+        let (maps_path, map_bytes) = maps?;
+        saved?;
+        let mut retained = vec![maps_path];
+        retained.extend(self.request_tables.iter().flat_map(|tables| tables.paths.clone()));
+        retained.extend(self.persist_locations(map_bytes)?);
         if read_database_index(&self.state_dir).as_ref() != Some(&self.databases) {
             let text = serde_json::to_vec_pretty(&self.databases).map_err(io::Error::other)?;
-            replace_without_sync(&directory.join(DATABASES_FILE), &[&text])?;
+            replace_without_sync(&directory.join(DATABASES_FILE), |file| file.write_all(&text))?;
         }
         for entry in fs::read_dir(&directory)? {
             let path = entry?.path();
-            let fingerprint = path.file_stem().and_then(|stem| u128::from_str_radix(stem.to_str()?, 16).ok());
-            if fingerprint.is_some_and(|fingerprint| !retained.contains(&fingerprint)) {
+            if parse_file_key(&path).is_some() && !retained.contains(&path) {
                 fs::remove_file(&path)?;
             }
         }
         Ok(())
     }
 
-    /// Writes the table from IP addresses to locations to the disk cache, if it is missing there and fits
-    /// within the cache's size limit. `map_bytes` is the space that the cached client-to-cluster maps already
-    /// use. Returns whether the table is on disk and fits.
-    fn persist_locations(&self, map_bytes: u64) -> io::Result<bool> {
+    /// Writes as many maps as fit within the cache's size limit, unless they are on disk. Returns the path of
+    /// their file and their approximate size.
+    fn persist_maps(&self) -> io::Result<(PathBuf, u64)> {
+        let (mut maps, mut hasher, mut total_bytes) = (distinct_maps(&self.maps), SipHasher13::new(), 0);
+        maps.retain(|fingerprint, map| {
+            let new_total = total_bytes + map.policy_map.memory_bytes() as u64;
+            if new_total <= MAX_CACHE_BYTES {
+                fingerprint.hash(&mut hasher);
+                total_bytes = new_total;
+            }
+            new_total <= MAX_CACHE_BYTES
+        });
+        let key = u128::from(self.geo_fingerprint) << 64 | u128::from(hasher.finish());
+        let path = cache_file_path(&self.state_dir, key, MAP_EXTENSION);
+        if !maps.is_empty() && !path.exists() {
+            let maps: Vec<_> = maps
+                .into_iter()
+                .map(|(key, map)| (key, to_shareable(&map.policy_map, &map.candidates)))
+                .collect();
+            write_checksummed(&path, MAP_MAGIC, |sink| encode_policy_maps(&maps, sink))?;
+        }
+        Ok((path, total_bytes))
+    }
+
+    /// Writes the table from IP addresses to locations to the disk cache, if it is missing there. It is
+    /// kept only if it fits within the cache's size limit. `map_bytes` is the space that the cached client-to-cluster maps already
+    /// use. Returns the path of the file if it is to be kept.
+    fn persist_locations(&self, map_bytes: u64) -> io::Result<Option<PathBuf>> {
         let path = cache_file_path(&self.state_dir, self.geo_fingerprint.into(), LOCATIONS_EXTENSION);
-        if let Ok(metadata) = fs::metadata(&path) {
-            return Ok(map_bytes + metadata.len() <= MAX_CACHE_BYTES);
+        if let (Some(locations), false) = (&self.locations, path.exists()) {
+            write_checksummed(&path, LOCATIONS_MAGIC, |sink| locations.encode(sink))?;
         }
-        let Some(locations) = &self.locations else { return Ok(false) };
-        let packed = locations.encode();
-        let fits = map_bytes + packed.len() as u64 <= MAX_CACHE_BYTES;
-        if fits {
-            write_checksummed(&path, LOCATIONS_MAGIC, &packed)?;
-        }
-        Ok(fits)
+        let fits = fs::metadata(&path).is_ok_and(|metadata| map_bytes + metadata.len() <= MAX_CACHE_BYTES);
+        Ok(fits.then_some(path))
     }
-}
-
-/// Reads a cache file, if it exists, verifies its magic and CRC-32, and decodes it with `unpack`. Deletes a
-/// file that is corrupt or has another format, so that it is rewritten.
-fn read_checksummed<T>(path: &Path, magic: [u8; 8], unpack: impl FnOnce(&[u8]) -> Option<T>) -> Option<T> {
-    if !path.exists() {
-        return None;
-    }
-    let bytes = read_cache_file(path).unwrap_or_default();
-    let verified_payload = || {
-        let (crc, packed) = bytes.strip_prefix(&magic)?.split_first_chunk()?;
-        (crc32fast::hash(packed) == u32::from_le_bytes(*crc)).then_some(packed)
-    };
-    let decoded = verified_payload().and_then(unpack);
-    if decoded.is_none() {
-        let _ = fs::remove_file(path);
-    }
-    decoded
-}
-
-/// Atomically writes a cache file that consists of the format identifier `magic`, the CRC-32 of the payload
-/// `packed`, and that payload.
-fn write_checksummed(path: &Path, magic: [u8; 8], packed: &[u8]) -> io::Result<()> {
-    replace_without_sync(path, &[&magic, &crc32fast::hash(packed).to_le_bytes(), packed])
-}
-
-/// Replaces a cache file with the concatenation of `parts`, atomically for readers. Does not sync it to disk,
-/// because lost or corrupt cache files are simply rebuilt.
-fn replace_without_sync(path: &Path, parts: &[&[u8]]) -> io::Result<()> {
-    let temp_path = path.with_extension("new");
-    let mut file = File::create(&temp_path)?;
-    parts.iter().try_for_each(|part| file.write_all(part))?;
-    fs::rename(&temp_path, path)
 }

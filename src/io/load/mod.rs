@@ -8,6 +8,8 @@
 #![allow(clippy::disallowed_methods)] // I/O layer: reads files.
 
 mod archive;
+mod cache_file;
+mod database_file;
 pub mod disk;
 pub mod emptied_files;
 mod expectations;
@@ -19,24 +21,26 @@ mod lint_no_effect;
 pub mod lint_permissions;
 pub mod map_cache;
 mod parse_cache;
+mod request_tables;
 mod zones;
 
 use std::cell::{OnceCell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use self::disk::{local_file_system, read_file};
+use self::disk::{local_file_system, open_regular_file, read_file};
 use self::emptied_files::FileEmptiness;
 use self::expectations::{ExpectationResults, check_expectations};
 use self::file_stamps::FileStamps;
-use self::geo_data::GeoData;
+use self::geo_data::{GeoData, OpenDatabaseFn};
 use self::lint_location::GeolocationBasis;
 use self::lint_no_effect::lint_ineffective_settings;
-use self::map_cache::{CachedDatabaseInfo, MapCache, MapCacheUpdate};
+use self::map_cache::{CachedDatabaseInfo, MapCache, MapCacheUpdate, request_table_paths};
+use self::request_tables::RequestTables;
 use steerdns_config::diagnostic::{Diagnostic, Severity, SourceFile, has_errors};
 use steerdns_config::read::FileSystem;
 use steerdns_config::server::ServerConfig;
@@ -54,6 +58,7 @@ use steerdns_core::steering::compile::PolicyMap;
 use steerdns_core::steering::map_sharing::PolicyMapInput;
 use steerdns_core::steering::rules::Policy;
 use steerdns_core::topology::cluster::{ClusterId, Inventory};
+use steerdns_core::topology::geo::database::GeoDatabase;
 use steerdns_core::topology::geo::embedded::BuiltinTable;
 use steerdns_core::topology::geo::location_table::LocationTable;
 use steerdns_core::topology::geo::prefix_map::PrefixMap;
@@ -148,6 +153,9 @@ pub struct ConfigLoader<'a> {
     pub find_active_copy: &'a dyn Fn(&GitConfig) -> Option<PathBuf>,
     /// The file system to read from.
     pub file_system: FileSystem<'a>,
+    /// Opens the GeoIP databases, if they are on the local disk. With `None`, each is read into memory in full
+    /// from `file_system`.
+    pub open_database: Option<OpenDatabaseFn<'a>>,
     /// Maps and locations from earlier loads, which this load reuses instead of compiling or reading them:
     /// see [`map_cache`].
     pub map_cache: Option<&'a Arc<MapCache>>,
@@ -177,6 +185,7 @@ impl<'a> ConfigLoader<'a> {
     pub fn new(config_path: &'a Path) -> ConfigLoader<'a> {
         ConfigLoader {
             find_active_copy: &resolve_active_copy,
+            open_database: Some(&open_regular_file),
             ..ConfigLoader::from_file_system(local_file_system(), config_path)
         }
     }
@@ -190,6 +199,7 @@ impl<'a> ConfigLoader<'a> {
             working_copy: None,
             find_active_copy,
             file_system,
+            open_database: None,
             map_cache: None,
             assume_databases_unchanged: false,
             adjust,
@@ -201,7 +211,7 @@ impl<'a> ConfigLoader<'a> {
     /// # Errors
     /// Returns all errors and warnings.
     pub fn load(self) -> Result<LoadedConfig, Vec<Diagnostic>> {
-        let ConfigLoader { file_system, map_cache: cache, .. } = self;
+        let ConfigLoader { file_system, open_database, map_cache: cache, .. } = self;
         let started_at = Instant::now();
         let ((validated, mut diagnostics), emptiness) =
             FileEmptiness::record_reads(file_system, |recording_fs| {
@@ -220,7 +230,6 @@ impl<'a> ConfigLoader<'a> {
             geo_data.geofeeds.iter().flat_map(|feed| &feed.special_prefixes).copied().collect();
         parts.previous_orders = cache.map(|cache| cache.node_orders()).unwrap_or_default();
         let wanted = collect_map_specs(&parts);
-        let find_cached = |fingerprint| cache.and_then(|cache| cache.find_map(&server.state, fingerprint));
         let from_cache = cache.and_then(|cache| {
             let databases = cache.unchanged_databases(
                 &server.state,
@@ -228,6 +237,13 @@ impl<'a> ConfigLoader<'a> {
                 self.assume_databases_unchanged,
             )?;
             let fingerprint = map_cache::geo_fingerprint(&databases, &geo_data);
+            let tables =
+                cache.find_request_tables(request_table_paths(&server.state, fingerprint, databases.len()));
+            if tables.is_none() && !self.assume_databases_unchanged {
+                return None;
+            }
+            geo_data.request_tables = tables;
+            let mut cached_maps = cache.find_maps(&server.state, fingerprint);
             // The location table is large, so it is read only if a map is missing or an expectation refers to
             // locations.
             let locations = OnceCell::new();
@@ -235,7 +251,7 @@ impl<'a> ConfigLoader<'a> {
             let read_locations =
                 || (map_cache::read_cached_locations(&server.state, fingerprint), compile_start.elapsed());
             let get_or_compile = |fingerprint, spec: PolicyMapInput<'_>| {
-                find_cached(fingerprint).or_else(|| {
+                cached_maps.remove(&fingerprint).or_else(|| {
                     Some(spec.compile_shareable(locations.get_or_init(read_locations).0.as_ref()?))
                 })
             };
@@ -249,21 +265,26 @@ impl<'a> ConfigLoader<'a> {
                 locations.into_inner().and_then(|(locations, _)| locations).filter(|_| needs_locations);
             Some((databases, (maps, locations, compile_start)))
         });
-        let needs_verification = from_cache.is_some() && !self.assume_databases_unchanged;
+        let is_cached = from_cache.is_some();
+        let needs_verification = is_cached && !self.assume_databases_unchanged;
         let (databases, cached_maps) = from_cache.unzip();
-        let databases = databases
-            .unwrap_or_else(|| geo_data.read_databases(&server.geoip, file_system, &mut diagnostics));
+        let databases = databases.unwrap_or_else(|| {
+            geo_data.read_databases(&server.geoip, file_system, open_database, &mut diagnostics)
+        });
         if has_errors(&diagnostics) {
             return Err(diagnostics);
         }
-        geo_data.database_files = databases.iter().map(|database| database.read.clone()).collect();
+        geo_data.database_files.clone_from(&databases);
         let fingerprint = map_cache::geo_fingerprint(&databases, &geo_data);
         // `compile_start` is when compilation started.
         let (maps, mut locations, compile_start) = cached_maps.unwrap_or_else(|| {
-            let locations = geo_data.build_location_table();
+            let (locations, mut cached_maps) = match cache {
+                Some(cache) => (geo_data.take_location_table(), cache.find_maps(&server.state, fingerprint)),
+                None => (geo_data.build_location_table(), HashMap::new()),
+            };
             let compile_start = Instant::now();
             let get_or_compile = |fingerprint, spec: PolicyMapInput<'_>| {
-                Some(find_cached(fingerprint).unwrap_or_else(|| spec.compile_shareable(&locations)))
+                Some(cached_maps.remove(&fingerprint).unwrap_or_else(|| spec.compile_shareable(&locations)))
             };
             (
                 build_maps(&wanted, &parts, fingerprint, get_or_compile).unwrap_or_default(),
@@ -297,8 +318,15 @@ impl<'a> ConfigLoader<'a> {
             compiling: compile_start.elapsed(),
         };
         let build_times = databases.iter().map(CachedDatabaseInfo::build_info).collect();
+        let shared_locations =
+            if cache.is_some() { locations.take() } else { locations.clone() }.map(Arc::new);
+        if let (false, Some(locations)) = (is_cached, &shared_locations) {
+            let paths = request_table_paths(&server.state, fingerprint, databases.len());
+            let records = geo_data.databases.iter_mut().map(GeoDatabase::take_record_table);
+            geo_data.request_tables = Some(RequestTables::new(paths, Arc::clone(locations), records).into());
+        }
         let cache_update = cache.map(|cache| {
-            cache.set_active(&plan, &databases, &geo_data.geofeeds);
+            cache.set_active(&plan, &geo_data);
             let (cache, state_dir, maps) = (Arc::clone(cache), server.state.clone(), plan.maps.clone());
             MapCacheUpdate {
                 cache,
@@ -306,7 +334,8 @@ impl<'a> ConfigLoader<'a> {
                 maps,
                 databases,
                 geo_fingerprint: fingerprint,
-                locations: locations.take(),
+                locations: shared_locations,
+                request_tables: geo_data.request_tables.clone(),
                 needs_verification,
             }
         });
@@ -375,7 +404,15 @@ impl<'a> ConfigLoader<'a> {
             stamps.borrow_mut().record_directory(directory, names.as_deref().ok());
             names
         };
+        let open_database = self.open_database.map(|open| {
+            let stamps = &stamps;
+            move |path: &Path| {
+                stamps.borrow_mut().record_file(path);
+                open(path)
+            }
+        });
         let result = result(ConfigLoader {
+            open_database: open_database.as_ref().map(|open| open as OpenDatabaseFn<'_>),
             file_system: FileSystem { read_file: &read_file, list_dir: &list_dir },
             ..self
         });
@@ -434,7 +471,7 @@ impl ConfigLoader<'_> {
             validated.ok_or_else(|| std::mem::take(&mut diagnostics))?;
         let mut geo_data = GeoData::new(&server.geoip);
         geo_data.read_geofeeds(&server.geoip, self.file_system, &[], &mut diagnostics);
-        geo_data.read_databases(&server.geoip, self.file_system, &mut diagnostics);
+        geo_data.read_databases(&server.geoip, self.file_system, self.open_database, &mut diagnostics);
         if has_errors(&diagnostics) {
             return Err(diagnostics);
         }

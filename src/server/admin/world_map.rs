@@ -34,8 +34,7 @@ pub(crate) struct WorldMapBuilder {
 /// Cached client locations for one plan.
 struct ClientLocationCache {
     plan: Arc<Plan>,
-    /// The locations, or why they could not be read. Errors are cached too, because each attempt may read
-    /// entire databases.
+    /// The locations, or why they could not be read.
     locations: Result<Arc<ClientLocations>, String>,
     /// Whether clients are located only by the built-in country table.
     is_country_level: bool,
@@ -67,7 +66,7 @@ impl WorldMapBuilder {
     /// location. This can be slow and reads from disk.
     ///
     /// # Errors
-    /// Fails if the service does not exist, or if the GeoIP files on disk differ from the active ones.
+    /// Fails if the service does not exist, or if the client locations are unavailable.
     pub(crate) fn build_map(&self, request: &MapRequest) -> Result<CoverageMap, AdminError> {
         let family = match request.rtype.as_deref() {
             None | Some("A") => IpFamily::V4,
@@ -96,8 +95,7 @@ impl WorldMapBuilder {
             *cache = None;
             let sources = self.stats.geo_sources();
             let is_country_level = sources.uses_country_table();
-            let locations =
-                sources.build_location_table().map(|table| Arc::new(ClientLocations::new(&table)));
+            let locations = sources.client_locations().map(Arc::new);
             let (plan, clients_by_map) = (Arc::clone(plan), HashMap::new());
             *cache = Some(ClientLocationCache {
                 plan,
@@ -126,7 +124,7 @@ impl WorldMapBuilder {
             let mut cache = match self.cache.try_lock() {
                 Ok(cache) => cache,
                 Err(TryLockError::Poisoned(poisoned)) => poisoned.into_inner(),
-                // The locations are being loaded, which can take seconds. Do not block this thread, because
+                // The locations are being loaded, which can take a while. Do not block this thread, because
                 // alerting may need it.
                 Err(TryLockError::WouldBlock) => continue,
             };

@@ -1,10 +1,9 @@
 //! A background thread that determines which countries the clients of a traffic move are in.
 //!
-//! On the first move under a map, it reads the locations of all addresses, which can take seconds. It caches
-//! only the countries of each ranked list.
+//! On the first move under a map, it reads the client locations from the map cache. It keeps only
+//! the countries of each ranked list.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 use std::sync::{Arc, Weak, mpsc};
 
 use super::HistoryWriter;
@@ -32,11 +31,7 @@ pub(super) struct MoveLocator(mpsc::SyncSender<(TrafficShiftState, ShiftedClient
 impl MoveLocator {
     /// Starts the background thread that looks up which countries the clients are in when traffic moves
     /// between clusters, and records them in `history`.
-    pub(super) fn start(
-        history: &Arc<HistoryWriter>,
-        stats: &Arc<ServerStats>,
-        state_dir: PathBuf,
-    ) -> MoveLocator {
+    pub(super) fn start(history: &Arc<HistoryWriter>, stats: &Arc<ServerStats>) -> MoveLocator {
         let (sender, moves) = mpsc::sync_channel::<(TrafficShiftState, ShiftedClients)>(MAX_QUEUED_MOVES);
         let (history, stats) = (Arc::clone(history), Arc::clone(stats));
         // If the thread cannot start, moves are recorded without countries.
@@ -51,12 +46,7 @@ impl MoveLocator {
                         cached_map.as_ptr() == Arc::as_ptr(&map)
                     };
                     if !cache.iter().any(is_same_map) {
-                        let read = || {
-                            stats
-                                .geo_sources()
-                                .location_table_if_cheap(&state_dir)
-                                .map(|locations| ClientLocations::new(&locations))
-                        };
+                        let read = || stats.geo_sources().client_locations().ok();
                         let Some(distribution) = distribution.get_or_insert_with(read) else { continue };
                         cache.push((Arc::downgrade(&map), compute_country_shares(distribution, &map)));
                     }

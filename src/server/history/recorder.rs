@@ -78,7 +78,7 @@ impl RecorderHandle {
     /// Starts writing the event history to disk, and starts the thread that records outages and traffic moves
     /// between clusters in it, beginning with the current snapshot.
     pub(crate) fn start(
-        ServerContext { snapshot_cell, stats, history_writer: history, state_dir: state, .. }: &ServerContext,
+        ServerContext { snapshot_cell, stats, history_writer: history, .. }: &ServerContext,
         server: &ServerConfig,
     ) -> RecorderHandle {
         history.start_writing(server, stats);
@@ -87,7 +87,7 @@ impl RecorderHandle {
             history: Arc::clone(history),
             stats: Arc::clone(stats),
             last_count: None,
-            locator: MoveLocator::start(history, stats, state.clone()),
+            locator: MoveLocator::start(history, stats),
             outages: OutageTracker::default(),
             moves: TrafficShiftTracker::default(),
             last_heartbeat: Instant::now(),

@@ -10,6 +10,8 @@ use std::time::{Duration, SystemTime};
 use maxminddb_writer::Database;
 use maxminddb_writer::paths::IpAddrWithMask;
 use serde_json::json;
+use steerdns_core::topology::geo::location::Country;
+use steerdns_io::load::geo_data::ActiveGeoSources;
 use steerdns_io::load::map_cache::MapCache;
 use steerdns_io::load::{ConfigLoader, LoadedConfig};
 
@@ -168,6 +170,41 @@ fn load_with_cache(config: &Path, cache: &Arc<MapCache>) -> LoadedConfig {
 /// Returns whether the load had to read the GeoIP databases.
 fn has_read_databases(loaded: &LoadedConfig) -> bool {
     !loaded.geo_data.databases.is_empty()
+}
+
+#[test]
+fn requests_get_the_same_data_whatever_happened_to_their_cached_tables() {
+    let fixture = fixture_with_database();
+    let start = |is_cache_valid: bool| {
+        let loaded = load_with_cache(&fixture.config_path(), &Arc::default());
+        assert_eq!(has_read_databases(&loaded), !is_cache_valid);
+        let sources = ActiveGeoSources::new(loaded.geo_data);
+        let describe = || {
+            let subnets = [[11, 0, 0, 1], [11, 16, 0, 1], [20, 1, 143, 1], [21, 0, 0, 1]]
+                .map(|address| sources.lookup_vicinity(address.into()).unwrap());
+            (subnets, format!("{:?}", sources.client_locations().unwrap().areas()))
+        };
+        let before_update = describe();
+        let is_saved = loaded.cache_update.unwrap().run().is_ok();
+        assert_eq!(describe(), before_update);
+        (before_update, is_saved)
+    };
+    let expected = start(false);
+    let countries = expected.0.0.each_ref().map(|subnet| subnet.segments[0].location.country);
+    assert_eq!(countries, ["SG", "DE", "FR", ""].map(Country::parse));
+    for extension in ["records", "areas"] {
+        let [path] = &cached_files(&fixture, extension)[..] else { panic!("expected one .{extension}") };
+        let bytes = fs::read(path).unwrap();
+        let flip = |index: usize| [&bytes[..index], &[bytes[index] ^ 1], &bytes[index + 1..]].concat();
+        for damaged in [flip(7), flip(18), bytes[..bytes.len() - 1].to_vec(), Vec::new()] {
+            fs::write(path, damaged).unwrap();
+            assert_eq!(start(false), expected, "{extension}");
+            assert_eq!(start(true), expected, "{extension}");
+        }
+    }
+    fs::remove_dir_all(fixture.path("state/maps")).unwrap();
+    fixture.write_file("state/maps", "not a directory");
+    assert_eq!(start(false), (expected.0, false));
 }
 
 #[test]

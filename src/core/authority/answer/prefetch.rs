@@ -107,7 +107,7 @@ impl BatchPrefetcher {
             black_box(subnet.prefixes.prefetch_node(subnet.root_entry));
         }
         for subnet in &mut *subnets {
-            subnet.list_index = subnet.prefixes.get(subnet.key).0;
+            subnet.list_index = subnet.prefixes.get_value(subnet.key);
         }
         for subnet in &mut *subnets {
             let list = &subnet.lists[subnet.list_index as usize];

@@ -1,19 +1,20 @@
 //! Maps client addresses to countries and grid cells.
 
-use std::collections::HashMap;
 use std::net::IpAddr;
 
+use hashbrown::HashMap;
+
 use super::client_weights::ClientShare;
-use crate::steering::address_weights::{
-    count_clients, for_each_list_range, last_key_in_prefix, located_ranges, location_starts,
-};
+use crate::steering::address_weights::{count_clients, located_ranges, location_starts};
 use crate::steering::compile::PolicyMap;
 use crate::steering::shares::bucket_fraction;
 use crate::topology::cluster::IpFamily;
+use crate::topology::geo::codec::{BinaryReader, BinaryWriter, ByteSink};
 use crate::topology::geo::grid::WorldGridCell;
 use crate::topology::geo::location::{Country, GeoLocation};
 use crate::topology::geo::location_table::LocationTable;
-use crate::topology::geo::prefix_map::PrefixMap;
+use crate::topology::geo::prefix_map::runs::overlay_runs;
+use crate::topology::geo::prefix_map::{PrefixMap, PrefixMapBuilder};
 
 /// Maximum prefix length per family. IPv4 client subnets are at most /24, and IPv6 clients are counted by
 /// /48.
@@ -77,6 +78,32 @@ impl ClientLocations {
         ClientLocations { areas, area_maps }
     }
 
+    /// Serializes the locations for [`ClientLocations::decode`].
+    pub fn encode(&self, sink: ByteSink<'_>) {
+        BinaryWriter::stream(sink, |out| {
+            out.write_u32(self.areas.len() as u32);
+            for ClientArea { country, cell } in &self.areas {
+                // An unknown country or cell is written as an invalid one.
+                out.write_bytes(country.as_ref().map_or("--", Country::code).as_bytes());
+                out.write_bytes(&cell.map_or([u8::MAX; 2], |cell| [cell.column() as u8, cell.row() as u8]));
+            }
+            self.area_maps.iter().for_each(|map| map.encode(out));
+        });
+    }
+
+    /// Deserializes the locations. Returns `None` if the input is truncated or has trailing bytes.
+    pub fn decode(bytes: &[u8]) -> Option<ClientLocations> {
+        let reader = &mut BinaryReader(bytes);
+        let areas = (0..reader.read_u32()?).map(|_| {
+            let [code @ .., column, row] = reader.read_array::<4>()?;
+            let country = Country::parse(std::str::from_utf8(&code).ok()?);
+            Some(ClientArea { country, cell: WorldGridCell::new(column.into(), row.into()) })
+        });
+        let areas = areas.collect::<Option<_>>()?;
+        let area_maps = [PrefixMap::decode(reader)?, PrefixMap::decode(reader)?];
+        reader.0.is_empty().then_some(ClientLocations { areas, area_maps })
+    }
+
     /// Returns all distinct map areas (pairs of country and grid cell) of the geolocated addresses.
     pub fn areas(&self) -> &[ClientArea] {
         &self.areas
@@ -95,27 +122,27 @@ impl ClientLocations {
     /// Computes the share of all clients for each combination of map area (a grid cell within one country)
     /// and cluster preference order in `policy_map`.
     pub fn compute_populations(&self, policy_map: &PolicyMap) -> Vec<AreaPopulation> {
-        let mut shares: HashMap<(u32, u32), ClientShare> = HashMap::new();
+        let mut counts: HashMap<[u32; 2], ClientShare> = HashMap::new();
         let mut totals = ClientShare::default();
-        for family in IpFamily::ALL {
-            let prefixes = self.area_maps[family as usize].prefixes();
-            for prefix in prefixes.filter(|prefix| prefix.value > 0) {
-                let range = (prefix.key, last_key_in_prefix(prefix.key, prefix.prefix_len));
-                for_each_list_range(policy_map, family, &[range], |list, first, last| {
-                    let count = count_clients(family, first, last);
-                    for (parts, list) in policy_map.bucket_lists(list) {
-                        *shares.entry((prefix.value - 1, list)).or_default().family_mut(family) +=
-                            count * bucket_fraction(&parts);
-                    }
-                    *totals.family_mut(family) += count;
-                });
+        for (family, lists) in IpFamily::ALL.into_iter().zip([&policy_map.v4, &policy_map.v6]) {
+            for (first, last, [area_id, list]) in overlay_runs(&self.area_maps[family as usize], lists) {
+                let Some(area) = area_id.checked_sub(1) else { continue };
+                let count = count_clients(family, first, last);
+                *counts.entry([area, list]).or_default().family_mut(family) += count;
+                *totals.family_mut(family) += count;
             }
         }
         let has_clients = [totals.v4 > 0.0, totals.v6 > 0.0];
         let ratio = |count: f64, total: f64| if total > 0.0 { count / total } else { 0.0 };
-        let populations = shares.into_iter().map(|((area, list), share)| {
-            let share = ClientShare { v4: ratio(share.v4, totals.v4), v6: ratio(share.v6, totals.v6) };
-            AreaPopulation { area, list, share: share.combined_share(has_clients) }
+        let populations = counts.into_iter().flat_map(|([area, list], count)| {
+            let share = ClientShare { v4: ratio(count.v4, totals.v4), v6: ratio(count.v6, totals.v6) };
+            let share = share.combined_share(has_clients);
+            let bucket_lists = policy_map.bucket_lists(list);
+            bucket_lists.map(move |(parts, list)| AreaPopulation {
+                area,
+                list,
+                share: share * bucket_fraction(&parts),
+            })
         });
         let mut populations: Vec<AreaPopulation> = populations.collect();
         populations.sort_by_key(|population| (population.area, population.list));
@@ -131,14 +158,13 @@ fn build_area_map(
     ranges: &[(u64, u64)],
     prefix_len: u8,
 ) -> PrefixMap {
-    let mut runs: Vec<(u64, u32)> = vec![(0, 0)];
+    let (mut builder, mut pending) = (PrefixMapBuilder::new(prefix_len), (0, 0));
     let mut put = |start: u64, area_id: u32| {
         let start = start >> (64 - prefix_len) << (64 - prefix_len);
-        match runs.last_mut() {
-            Some((last, previous)) if *last == start => *previous = area_id,
-            Some((_, previous)) if *previous == area_id => {}
-            _ => runs.push((start, area_id)),
+        if pending.0 != start {
+            builder.push(pending.0, pending.1);
         }
+        pending = (start, area_id);
     };
     let mut ranges = ranges.iter().copied().peekable();
     let mut area_ids = area_ids.peekable();
@@ -155,5 +181,6 @@ fn build_area_map(
             ranges.next();
         }
     }
-    PrefixMap::new(runs, prefix_len)
+    builder.push(pending.0, pending.1);
+    builder.finish()
 }

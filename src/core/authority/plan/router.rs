@@ -1,14 +1,13 @@
 //! Builds the route of each service and address family by assigning its map and its kind of pool.
 
 use std::collections::HashMap;
-use std::collections::hash_map::Entry;
 use std::sync::Arc;
 
 use super::input::PlanInput;
 use super::{PoolKind, RouteRole, RoutingMap, ServiceRoute};
 use crate::steering::client::{LocatedNetworks, overlaps_unroutable};
 use crate::steering::compile::PolicyMap;
-use crate::steering::map_sharing::PolicyMapInput;
+use crate::steering::map_sharing::{PolicyMapInput, share_tries};
 use crate::steering::node_assignment::AnswerSize;
 use crate::steering::rules::{Policy, PolicyId, RttSource};
 use crate::steering::service::{Ipv6Mode, Service, ServiceId, has_external_target};
@@ -72,7 +71,7 @@ pub fn collect_map_specs(input: &PlanInput) -> Vec<MapSpec> {
 
 /// Builds the client-to-cluster map for each policy and set of candidate clusters in `specs`. Calls
 /// `get_or_compile` once per distinct hash of a map's inputs and `geo_fingerprint` (a hash of the geolocation
-/// data); policies with equal hashes share the result. The callback returns a map that refers to clusters by
+/// data); policies with equal hashes share the result, and all share their tries. The callback returns a map that refers to clusters by
 /// number ([`PolicyMapInput::compile_shareable`]), or `None` to abort.
 pub fn build_maps(
     specs: &[MapSpec],
@@ -83,16 +82,23 @@ pub fn build_maps(
     let everywhere = PrefixMap::new_zeroed();
     let geofeed_prefixes: Vec<Prefix> =
         input.geofeed_prefixes.iter().copied().filter(overlaps_unroutable).collect();
-    let mut compiled: HashMap<u128, PolicyMap> = HashMap::new();
-    let mut networks_by_policy: HashMap<PolicyId, LocatedNetworks> = HashMap::new();
-    let mut build_map = |spec: &MapSpec| {
+    let fingerprint = |spec: &MapSpec| {
         let map_input = spec.map_input(input);
-        let fingerprint = (!map_input.is_single_cluster()).then(|| map_input.fingerprint(geo_fingerprint));
+        (!map_input.is_single_cluster()).then(|| map_input.fingerprint(geo_fingerprint))
+    };
+    let fingerprints: Vec<Option<u128>> = specs.iter().map(fingerprint).collect();
+    let mut positions: HashMap<u128, usize> = HashMap::new();
+    let distinct = specs.iter().zip(&fingerprints).filter_map(|(spec, fingerprint)| {
+        let (fingerprint, count) = ((*fingerprint)?, positions.len());
+        let is_new = *positions.entry(fingerprint).or_insert(count) == count;
+        is_new.then(|| get_or_compile(fingerprint, spec.map_input(input)))
+    });
+    let compiled = share_tries(distinct)?;
+    let mut networks_by_policy: HashMap<PolicyId, LocatedNetworks> = HashMap::new();
+    let build_map = |(spec, fingerprint): (&MapSpec, Option<u128>)| {
+        let map_input = spec.map_input(input);
         let policy_map = match fingerprint {
-            Some(fingerprint) => map_input.instantiate(match compiled.entry(fingerprint) {
-                Entry::Occupied(entry) => entry.into_mut(),
-                Entry::Vacant(vacant) => vacant.insert(get_or_compile(fingerprint, map_input)?),
-            }),
+            Some(fingerprint) => map_input.instantiate(&compiled[positions[&fingerprint]]),
             None => PolicyMap::single_cluster(spec.candidates[0], map_input.policy.spread, &everywhere),
         };
         let located_networks = networks_by_policy
@@ -100,15 +106,15 @@ pub fn build_maps(
             .or_insert_with(|| collect_located_networks(map_input.policy, &geofeed_prefixes))
             .clone();
         let policy = map_input.policy.key.clone();
-        Some(Arc::new(RoutingMap {
+        Arc::new(RoutingMap {
             policy,
             candidates: spec.candidates.clone(),
             fingerprint,
             policy_map,
             located_networks,
-        }))
+        })
     };
-    specs.iter().map(&mut build_map).collect()
+    Some(specs.iter().zip(fingerprints).map(build_map).collect())
 }
 
 /// Builds routes, sharing equal maps and kinds of pools among services and families.

@@ -1,18 +1,70 @@
 //! Little-endian binary encoding for compiled data that is cached on disk.
 
-/// An output buffer for binary encoding.
-#[derive(Debug, Default)]
-pub(crate) struct BinaryWriter(pub Vec<u8>);
+/// Encoded bytes are passed on in chunks of about this size.
+const CHUNK_BYTES: usize = 64 << 10;
 
-impl BinaryWriter {
+/// Receives encoded bytes in chunks, so that a large table is never in memory twice.
+pub type ByteSink<'s> = &'s mut dyn FnMut(&[u8]);
+
+/// A buffer in front of a [`ByteSink`].
+pub(crate) struct BinaryWriter<'s> {
+    buffer: Vec<u8>,
+    sink: ByteSink<'s>,
+}
+
+/// Returns all bytes that `encode` passes to its sink.
+#[cfg(test)]
+pub(crate) fn collect_bytes(encode: impl FnOnce(ByteSink<'_>)) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    encode(&mut |chunk| bytes.extend_from_slice(chunk));
+    bytes
+}
+
+impl BinaryWriter<'_> {
+    /// Passes everything that `write` writes to `sink`.
+    pub(crate) fn stream(sink: ByteSink<'_>, write: impl FnOnce(&mut BinaryWriter<'_>)) {
+        let mut writer = BinaryWriter { buffer: Vec::new(), sink };
+        write(&mut writer);
+        writer.flush();
+    }
+
+    #[cold]
+    fn flush(&mut self) {
+        (self.sink)(&self.buffer);
+        self.buffer.clear();
+    }
+
+    /// Appends the number of bytes that `write` writes, as a `u64`, and then those bytes. Calls `write` twice.
+    pub(crate) fn write_with_len(&mut self, write: impl Fn(&mut BinaryWriter<'_>)) {
+        let mut len = 0;
+        BinaryWriter::stream(&mut |chunk| len += chunk.len() as u64, &write);
+        self.write_u64(len);
+        write(self);
+    }
+
+    /// Appends what `write` writes, and fills it up with zeros to `len` bytes.
+    pub(crate) fn write_padded(&mut self, len: usize, write: impl FnOnce(&mut BinaryWriter<'_>)) {
+        if self.buffer.len() + len >= CHUNK_BYTES {
+            self.flush();
+        }
+        let end = self.buffer.len() + len;
+        write(self);
+        debug_assert!(self.buffer.len() <= end, "the value is longer than {len} bytes");
+        self.buffer.resize(end, 0);
+    }
+
     /// Appends raw bytes.
+    #[inline]
     pub(crate) fn write_bytes(&mut self, bytes: &[u8]) {
-        self.0.extend_from_slice(bytes);
+        self.buffer.extend_from_slice(bytes);
+        if self.buffer.len() >= CHUNK_BYTES {
+            self.flush();
+        }
     }
 
     /// Appends one byte.
     pub(crate) fn write_u8(&mut self, value: u8) {
-        self.0.push(value);
+        self.write_bytes(&[value]);
     }
 
     /// Appends a little-endian `u16`.

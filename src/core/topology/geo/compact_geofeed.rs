@@ -189,11 +189,11 @@ mod tests {
                 prop_assert_eq!(&expanded, feed);
                 prop_assert_eq!(compact.entry_count(), feed.entries.len());
             }
-            let embedded = BuiltinTable::Countries.load_database();
+            let (embedded, decompressed) = (BuiltinTable::Countries.load_database(), BuiltinTable::Countries.decompress());
             let locations = LocationTable::from_sources(slice::from_ref(&embedded), &feeds);
             for address in feeds.iter().flat_map(|feed| &feed.entries).map(|entry| entry.prefix.address()) {
                 let extracts: Vec<Geofeed> = compact.iter().map(|compact| compact.extract_subnet(address)).collect();
-                let database = [embedded.clone().restrict_to_subnet(address)];
+                let database = [decompressed.read_subnet(address)];
                 let location = *LocationTable::from_sources(&database, &extracts).lookup(address);
                 prop_assert_eq!(location, *locations.lookup(address), "{}", address);
                 let expected = lookup_in_each_source(slice::from_ref(&embedded), &feeds, address);

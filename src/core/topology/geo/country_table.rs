@@ -11,15 +11,19 @@
 //!   count location IDs (1 byte each)
 //! ```
 
-use super::location::{Country, GeoLocation};
-use super::location_table::{LocationRange, LocationTable, push_range};
-use super::table_file::{decompress_next_frame, read_leb128, split_header};
+use std::ops::RangeInclusive;
 
-/// Decodes the built-in GeoIP country table into the country of every address. Returns `None` if it is
+use super::location::{Country, GeoLocation};
+use super::location_table::{LocationRange, LocationTable};
+use super::table_file::{AddressWindows, RangeCollector, read_leb128};
+
+/// Decodes the ranges that overlap the windows from the table's decompressed frame. Returns `None` if it is
 /// corrupt.
-pub(super) fn decode_table(table: &[u8]) -> Option<LocationTable> {
-    let (_, mut frames) = split_header(table)?;
-    let decompressed = decompress_next_frame(&mut frames)?;
+pub(super) fn decode_frames(
+    frames: &[Vec<u8>],
+    [window_v4, window_v6]: AddressWindows,
+) -> Option<LocationTable> {
+    let [decompressed] = frames else { return None };
     let (codes, rest) =
         decompressed.split_first().and_then(|(&n, rest)| rest.split_at_checked(usize::from(n) * 2))?;
     let mut locations = vec![GeoLocation::default()];
@@ -27,8 +31,8 @@ pub(super) fn decode_table(table: &[u8]) -> Option<LocationTable> {
         let country = Country::parse(std::str::from_utf8(code).ok()?);
         locations.push(GeoLocation { country, ..GeoLocation::default() });
     }
-    let (v4, rest) = decode_ranges(rest, locations.len())?;
-    let (v6, rest) = decode_ranges(rest, locations.len())?;
+    let (v4, rest) = decode_ranges(rest, locations.len(), window_v4)?;
+    let (v6, rest) = decode_ranges(rest, locations.len(), window_v6)?;
     rest.is_empty().then(|| LocationTable { locations, v4: v4.into(), v6: v6.into() })
 }
 
@@ -38,19 +42,23 @@ pub(super) fn decode_table(table: &[u8]) -> Option<LocationTable> {
 fn decode_ranges<A: TryFrom<u64>>(
     bytes: &[u8],
     location_count: usize,
+    window: RangeInclusive<u64>,
 ) -> Option<(Vec<LocationRange<A>>, &[u8])> {
-    let (count, mut rest) = bytes.split_first_chunk()?;
-    let count = u32::from_be_bytes(*count) as usize;
-    let mut starts = Vec::with_capacity(count.min(bytes.len()));
-    let mut next: u64 = 0;
+    let (count, mut lengths) = bytes.split_first_chunk()?;
+    let (count, mut rest) = (u32::from_be_bytes(*count) as usize, lengths);
     for _ in 0..count {
-        starts.push(A::try_from(next).ok()?);
-        next = next.checked_add(read_leb128(&mut rest)?)?;
+        read_leb128(&mut rest)?;
     }
     let (ids, rest) = rest.split_at_checked(count)?;
-    let mut ranges = Vec::with_capacity(count);
-    for (start, &id) in starts.into_iter().zip(ids) {
-        (usize::from(id) < location_count).then(|| push_range(&mut ranges, start, id.into()))?;
+    let (mut ranges, mut start) = (RangeCollector::new(window), 0);
+    for &id in ids {
+        if usize::from(id) >= location_count {
+            return None;
+        }
+        if !ranges.push(start, id.into())? {
+            break;
+        }
+        start = start.checked_add(read_leb128(&mut lengths)?)?;
     }
-    (!ranges.is_empty()).then_some((ranges, rest))
+    Some((ranges.finish()?, rest))
 }

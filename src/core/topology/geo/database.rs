@@ -1,17 +1,24 @@
 //! Loads a GeoIP database in MaxMind DB format (.mmdb) into memory.
 
-use std::fmt;
 use std::net::IpAddr;
+use std::ops::Range;
+use std::{fmt, io};
 
-use maxminddb::{MaxMindDbError, Reader};
+use hashbrown::HashMap;
 
 use super::location::{GeoLocation, Prefix};
-use super::location_table::{LocationInterner, LocationRange, LocationTable, push_range};
-use super::mmdb_tree::{self, SearchTree, TreeLeaf, TreeWalk};
-use super::range_builder::majority_location;
-use super::record::GeoRecord;
+use super::location_table::{LocationInterner, LocationRange, LocationTable};
+use super::mmdb_file::RandomAccessFile;
+use super::mmdb_records::{ValueSection, read_metadata};
+use super::mmdb_tree::{SearchTree, TreeLayout};
+use super::range_builder::RangeBuilder;
+use super::record_table::{encode_record_table, find_record};
 use super::subdivisions::SubdivisionNames;
-use crate::base::parallel::join;
+use super::subnet_locations::enclosing_subnet;
+
+/// How many runs of networks with the same record are converted together. Their new records are decoded in one
+/// step, and the cache misses of looking up the others overlap.
+const BATCH_LEN: usize = 1024;
 
 /// The location of every address according to one database.
 ///
@@ -24,6 +31,8 @@ pub struct GeoDatabase {
     name: String,
     info: DatabaseInfo,
     locations: LocationTable,
+    /// See [`record_table`](super::record_table). Empty unless a complete file was read.
+    record_table: Vec<u8>,
 }
 
 /// Metadata and statistics of a GeoIP database.
@@ -64,6 +73,12 @@ pub enum DatabaseError {
     },
 }
 
+impl DatabaseError {
+    fn from_io(name: &str, error: &io::Error) -> DatabaseError {
+        DatabaseError::Corrupt { name: name.into(), cause: error.to_string() }
+    }
+}
+
 impl fmt::Display for DatabaseError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -82,12 +97,27 @@ impl fmt::Display for DatabaseError {
 impl std::error::Error for DatabaseError {}
 
 impl GeoDatabase {
-    /// Parses a complete .mmdb file. `name` identifies it in messages.
+    /// Parses a complete .mmdb file that is in memory. `name` identifies it in messages.
     pub fn parse(name: &str, bytes: Vec<u8>) -> Result<GeoDatabase, DatabaseError> {
-        let database = GeoDatabase::from_walk(name, &bytes, |tree| {
-            let (v4, v6) = join(|| tree.walk_v4(), || tree.walk_v6());
-            Ok([v4?, v6?])
-        })?;
+        GeoDatabase::read(name, &bytes)
+    }
+
+    /// Reads a complete .mmdb file, in one pass over its search tree. Only its data section is held in memory.
+    pub fn read(name: &str, file: &dyn RandomAccessFile) -> Result<GeoDatabase, DatabaseError> {
+        let read = || -> io::Result<GeoDatabase> {
+            let mut reader = DatabaseReader::open(file)?;
+            let (mut section, names) =
+                (ValueSection::read(file, reader.data_range.clone())?, SubdivisionNames::new());
+            for first in [IpAddr::from([0; 4]), IpAddr::from([0; 16])] {
+                let decode = &mut |offsets: &[u32]| section.decode_locations(offsets, &names);
+                reader.read_prefix(Prefix::new_masked(first, 0), decode)?;
+            }
+            drop(section);
+            let (database, records) = reader.finish(name);
+            let record_table = encode_record_table(records, &database.locations.locations);
+            Ok(GeoDatabase { record_table, ..database })
+        };
+        let database = read().map_err(|error| DatabaseError::from_io(name, &error))?;
         let DatabaseInfo { kind, has_ipv4, has_ipv6, .. } = database.info();
         match has_ipv4 | has_ipv6 {
             true => Ok(database),
@@ -95,80 +125,37 @@ impl GeoDatabase {
         }
     }
 
-    /// Parses only the data for the /24 or /56 of `address`. Follows a single path of the search tree,
-    /// whereas [`GeoDatabase::parse`] walks all of it.
-    pub fn parse_subnet(address: IpAddr, name: &str, bytes: &[u8]) -> Result<GeoDatabase, DatabaseError> {
-        GeoDatabase::from_walk(name, bytes, |tree| {
-            let (subnet, other) = (tree.walk_subnet(address)?, TreeWalk::new_empty());
-            Ok(if address.is_ipv4() { [subnet, other] } else { [other, subnet] })
-        })
-    }
-
-    /// Builds a database from the parts of the .mmdb file `bytes` that `walk` visits. `walk` traverses the
-    /// file's search tree and returns the IPv4 and the IPv6 result. `name` identifies the file in messages.
-    fn from_walk(
+    /// Reads only the metadata and the path to the /24 or /56 of `address`. `record_table` must come from a
+    /// complete read of the same file.
+    pub fn read_subnet(
         name: &str,
-        bytes: &[u8],
-        walk: impl FnOnce(&SearchTree<'_>) -> Result<[TreeWalk; 2], mmdb_tree::SearchTreeError>,
+        file: &dyn RandomAccessFile,
+        record_table: &dyn RandomAccessFile,
+        address: IpAddr,
     ) -> Result<GeoDatabase, DatabaseError> {
-        let reader_error =
-            |error: MaxMindDbError| DatabaseError::Corrupt { name: name.into(), cause: error.to_string() };
-        let reader = Reader::from_source(bytes).map_err(reader_error)?;
-        let metadata = reader.metadata();
-        let (node_count, record_bits) = (metadata.node_count, metadata.record_size);
-        let tree_error = |error: mmdb_tree::SearchTreeError| DatabaseError::Corrupt {
-            name: name.into(),
-            cause: error.to_string(),
+        let read = || -> io::Result<GeoDatabase> {
+            let mut reader = DatabaseReader::open(file)?;
+            reader.read_prefix(enclosing_subnet(address), &mut |offsets| {
+                offsets.iter().map(|offset| find_record(record_table, *offset)).collect()
+            })?;
+            Ok(reader.finish(name).0)
         };
-        let tree =
-            SearchTree::new(bytes, node_count, record_bits, metadata.ip_version == 6).map_err(tree_error)?;
-        let [v4, v6] = walk(&tree).map_err(tree_error)?;
-
-        let record_index = RecordIndex::new([&v4, &v6]);
-        let locations = decode_records(&reader, &record_index.addresses).map_err(reader_error)?;
-        let mut interner = LocationInterner::with_capacity(locations.len() + 1);
-        let ids: Vec<u32> = locations.into_iter().map(|location| interner.intern(location)).collect();
-        let id = |leaf: TreeLeaf| match leaf {
-            TreeLeaf::Record(offset) => ids[record_index.index_at_offset(offset)],
-            TreeLeaf::Empty | TreeLeaf::Split(_) => 0,
-        };
-        let location_id = |walk: &TreeWalk, leaf: TreeLeaf| match leaf {
-            TreeLeaf::Split(index) => {
-                let parts = walk.split_units[index as usize].iter();
-                majority_location(&parts.map(|&(leaf, addresses)| (id(leaf), addresses)).collect::<Vec<_>>())
-            }
-            leaf => id(leaf),
-        };
-        let build_v4 = || build_ranges(&v4, location_id, |key| (key >> 32) as u32);
-        let (ranges_v4, ranges_v6) = join(build_v4, || build_ranges(&v6, location_id, |key| key));
-        let has_locations =
-            |walk: &TreeWalk| walk.records.iter().any(|record| id(TreeLeaf::Record(record.0)) != 0);
-        let (has_ipv4, has_ipv6) = (has_locations(&v4), has_locations(&v6));
-        let kind = metadata.database_type.clone();
-        let (size_bytes, record_count, network_count) =
-            (bytes.len(), ids.len(), v4.network_count + v6.network_count);
-        let info = DatabaseInfo {
-            kind,
-            build_epoch: metadata.build_epoch,
-            size_bytes,
-            network_count,
-            record_count,
-            has_ipv4,
-            has_ipv6,
-        };
-        let locations =
-            LocationTable { locations: interner.locations, v4: ranges_v4.into(), v6: ranges_v6.into() };
-        Ok(GeoDatabase { name: name.into(), info, locations })
+        read().map_err(|error| DatabaseError::from_io(name, &error))
     }
 
     /// Creates a database from already decoded locations, for a built-in table.
     pub(super) fn from_locations(name: &str, info: DatabaseInfo, locations: LocationTable) -> GeoDatabase {
-        GeoDatabase { name: name.into(), info, locations }
+        GeoDatabase { name: name.into(), info, locations, record_table: Vec::new() }
     }
 
-    /// Discards all data outside the /24 or /56 of `address`.
-    pub fn restrict_to_subnet(self, address: IpAddr) -> GeoDatabase {
-        GeoDatabase { locations: self.locations.extract_subnet(address), ..self }
+    /// Moves out the table that [`GeoDatabase::read_subnet`] needs.
+    pub fn take_record_table(&mut self) -> Vec<u8> {
+        std::mem::take(&mut self.record_table)
+    }
+
+    /// Moves the locations out, after which every address is unknown.
+    pub fn take_locations(&mut self) -> LocationTable {
+        std::mem::replace(&mut self.locations, LocationTable::new_empty())
     }
 
     /// Returns the name that identifies the database in messages.
@@ -194,83 +181,101 @@ impl GeoDatabase {
     }
 }
 
-/// Converts the networks found by a walk of an .mmdb search tree to the address ranges of one family, each
-/// with a location ID. `location_id` resolves a leaf of the tree, and `start` converts the leading 64 bits of
-/// an address to the family's address type.
-fn build_ranges<A>(
-    walk: &TreeWalk,
-    location_id: impl Fn(&TreeWalk, TreeLeaf) -> u32,
-    start: impl Fn(u64) -> A,
-) -> Vec<LocationRange<A>> {
-    let mut ranges = Vec::with_capacity(walk.runs.len());
-    for &(key, leaf) in &walk.runs {
-        push_range(&mut ranges, start(key), location_id(walk, leaf));
-    }
-    ranges.shrink_to_fit();
-    ranges
+/// Returns the locations of the records at some offsets of the data section.
+type ResolveRecordsFn<'a> = &'a mut dyn FnMut(&[u32]) -> io::Result<Vec<GeoLocation>>;
+
+/// Converts the networks of a file to address ranges. Resolves each record only once.
+struct DatabaseReader<'f> {
+    tree: SearchTree<'f>,
+    /// The position of the data section in the file.
+    data_range: Range<u64>,
+    /// The location ID of each resolved record, by its offset.
+    location_ids: HashMap<u32, u32>,
+    interner: LocationInterner,
+    /// The ranges so far. Their locations are in `interner`.
+    table: LocationTable,
+    info: DatabaseInfo,
 }
 
-/// Decodes the data records of an .mmdb file into locations, in parallel. Each entry of `records` is an IP
-/// address whose lookup leads to one record.
-fn decode_records(reader: &Reader<&[u8]>, records: &[IpAddr]) -> Result<Vec<GeoLocation>, MaxMindDbError> {
-    let names = SubdivisionNames::new();
-    let decode_one = |&address: &IpAddr| -> Result<GeoLocation, MaxMindDbError> {
-        let record: Option<GeoRecord> = reader.lookup(address)?.decode()?;
-        Ok(record.unwrap_or_default().to_location(&names))
-    };
-    let decode_all = |records: &[IpAddr]| records.iter().map(decode_one).collect::<Result<Vec<_>, _>>();
-    let (first, second) = records.split_at(records.len() / 2);
-    let (first, second) = join(|| decode_all(first), || decode_all(second));
-    let mut first = first?;
-    first.extend(second?);
-    Ok(first)
-}
-
-/// Maps record offsets to consecutive indexes, in offset order.
-///
-/// Uses bitmap rank instead of hashing because every network needs a lookup: real files have 15 million
-/// networks that share half a million records.
-struct RecordIndex {
-    /// One bit per offset of the data section, set if a record starts there.
-    bitmap: Vec<u64>,
-    /// Number of records that start before each word of the bitmap.
-    ranks: Vec<u32>,
-    /// For each record, an address that resolves to it.
-    addresses: Vec<IpAddr>,
-}
-
-impl RecordIndex {
-    /// Numbers the distinct .mmdb data records that the IPv4 and IPv6 search tree walks found, in file order,
-    /// and keeps for each an IP address that leads to it.
-    fn new(walks: [&TreeWalk; 2]) -> RecordIndex {
-        let records = || walks.iter().flat_map(|walk| &walk.records);
-        let last = records().map(|record| record.0).max().unwrap_or(0);
-        let mut bitmap = vec![0_u64; last as usize / 64 + 1];
-        for (offset, _) in records() {
-            bitmap[*offset as usize / 64] |= 1 << (offset % 64);
-        }
-        let mut ranks = Vec::with_capacity(bitmap.len());
-        let mut sum = 0;
-        for word in &bitmap {
-            ranks.push(sum);
-            sum += word.count_ones();
-        }
-        let addresses = vec![IpAddr::from([0; 4]); sum as usize];
-        let mut record_index = RecordIndex { bitmap, ranks, addresses };
-        for (offset, address) in records() {
-            let index = record_index.index_at_offset(*offset);
-            record_index.addresses[index] = *address;
-        }
-        record_index
+impl<'f> DatabaseReader<'f> {
+    fn open(file: &'f dyn RandomAccessFile) -> io::Result<DatabaseReader<'f>> {
+        let (metadata, data_end) = read_metadata(file)?;
+        let layout = TreeLayout::from_metadata(&metadata)?;
+        Ok(DatabaseReader {
+            tree: SearchTree::new(file, layout, data_end)?,
+            data_range: layout.data_start()..data_end,
+            location_ids: HashMap::default(),
+            interner: LocationInterner::default(),
+            table: LocationTable::new_empty(),
+            info: DatabaseInfo {
+                kind: metadata.database_type,
+                build_epoch: metadata.build_epoch,
+                size_bytes: file.size_bytes() as usize,
+                network_count: 0,
+                record_count: 0,
+                has_ipv4: false,
+                has_ipv6: false,
+            },
+        })
     }
 
-    /// Returns the sequence number, in file order, of the .mmdb data record at byte `offset` of the data
-    /// section. `offset` must be the start of an indexed record.
-    #[inline]
-    fn index_at_offset(&self, offset: u32) -> usize {
-        let (word, bit) = (offset as usize / 64, offset % 64);
-        let lower_bits = self.bitmap[word] & ((1 << bit) - 1);
-        (self.ranks[word] + lower_bits.count_ones()) as usize
+    /// Reads the networks that overlap `prefix`. The other addresses of its family are unknown.
+    fn read_prefix(&mut self, prefix: Prefix, resolve: ResolveRecordsFn<'_>) -> io::Result<()> {
+        match prefix.address() {
+            IpAddr::V4(_) => {
+                self.table.v4 = self.read_ranges(prefix, RangeBuilder::new_v4(), resolve)?.into()
+            }
+            IpAddr::V6(_) => {
+                self.table.v6 = self.read_ranges(prefix, RangeBuilder::new_v6(), resolve)?.into()
+            }
+        }
+        Ok(())
+    }
+
+    fn read_ranges<A: TryFrom<u128>>(
+        &mut self,
+        prefix: Prefix,
+        mut builder: RangeBuilder<A>,
+        resolve: ResolveRecordsFn<'_>,
+    ) -> io::Result<Vec<LocationRange<A>>> {
+        let DatabaseReader { tree, location_ids, interner, info, .. } = self;
+        let has_locations = if prefix.address().is_ipv4() { &mut info.has_ipv4 } else { &mut info.has_ipv6 };
+        let (mut run_start, mut run_id) = (0, 0);
+        let mut convert_runs = |runs: &mut Vec<(u128, Option<u32>)>| -> io::Result<()> {
+            let offsets = runs.iter().filter_map(|run| run.1);
+            let mut new: Vec<u32> = offsets.filter(|offset| !location_ids.contains_key(offset)).collect();
+            new.sort_unstable();
+            new.dedup();
+            let ids = resolve(&new)?.into_iter().map(|location| interner.intern(location));
+            location_ids.extend(new.into_iter().zip(ids));
+            for (first, offset) in runs.drain(..) {
+                if first > 0 {
+                    builder.assign_range(run_start, first - 1, run_id);
+                }
+                (run_start, run_id) = (first, offset.map_or(0, |offset| location_ids[&offset]));
+                *has_locations |= run_id != 0;
+            }
+            Ok(())
+        };
+        let (mut runs, mut last_offset) = (Vec::with_capacity(BATCH_LEN), None);
+        tree.walk(prefix, |first, offset| {
+            info.network_count += u64::from(offset.is_some());
+            if offset != last_offset {
+                runs.push((first, offset));
+                last_offset = offset;
+            }
+            if runs.len() == BATCH_LEN { convert_runs(&mut runs) } else { Ok(()) }
+        })?;
+        convert_runs(&mut runs)?;
+        builder.assign_range(run_start, u128::MAX, run_id);
+        Ok(builder.finish())
+    }
+
+    /// Returns the database, and the offset and location ID of each record.
+    fn finish(self, name: &str) -> (GeoDatabase, Vec<(u32, u32)>) {
+        let info = DatabaseInfo { record_count: self.location_ids.len(), ..self.info };
+        let table = LocationTable { locations: self.interner.locations, ..self.table };
+        (GeoDatabase::from_locations(name, info, table), self.location_ids.into_iter().collect())
     }
 }
 

@@ -1,10 +1,12 @@
 //! The built-in GeoIP tables, which are compiled into the binary. `geoip/tools` generates them.
 
 use std::fmt;
+use std::net::IpAddr;
 
 use super::database::{self, GeoDatabase};
 use super::location_table::LocationTable;
-use super::table_file::split_header;
+use super::subnet_locations::enclosing_subnet;
+use super::table_file::{ALL_ADDRESSES, AddressWindows, decompress_frames, split_header};
 use super::{country_table, region_table};
 
 static COUNTRIES: &[u8] = include_bytes!("../../data/countries.table");
@@ -88,7 +90,16 @@ impl BuiltinTable {
     /// Returns this built-in GeoIP table in the same form as a loaded .mmdb file. Decompresses the table on
     /// every call.
     pub fn load_database(self) -> GeoDatabase {
-        let locations = self.load_locations();
+        self.wrap_locations(self.load_locations())
+    }
+
+    /// Decompresses the table, for lookups of single subnets.
+    pub fn decompress(self) -> DecompressedTable {
+        let frames = decompress_frames(self.bytes()).expect("the built-in table is valid");
+        DecompressedTable { table: self, frames }
+    }
+
+    fn wrap_locations(self, locations: LocationTable) -> GeoDatabase {
         let info = database::DatabaseInfo {
             kind: self.name().into(),
             build_epoch: self.info().build_epoch,
@@ -112,10 +123,34 @@ impl BuiltinTable {
     /// Decodes `bytes` in the format of this built-in GeoIP table (countries or regions) into the location of
     /// every address. Returns `None` if they are corrupt.
     fn decode(self, bytes: &[u8]) -> Option<LocationTable> {
+        self.decode_frames(&decompress_frames(bytes)?, ALL_ADDRESSES)
+    }
+
+    fn decode_frames(self, frames: &[Vec<u8>], windows: AddressWindows) -> Option<LocationTable> {
         match self {
-            BuiltinTable::Countries => country_table::decode_table(bytes),
-            BuiltinTable::Regions => region_table::decode_table(bytes),
+            BuiltinTable::Countries => country_table::decode_frames(frames, windows),
+            BuiltinTable::Regions => region_table::decode_frames(frames, windows),
         }
+    }
+}
+
+/// A built-in table that is decompressed but not decoded, which takes about three bytes per range.
+#[derive(Debug)]
+pub struct DecompressedTable {
+    table: BuiltinTable,
+    frames: Vec<Vec<u8>>,
+}
+
+impl DecompressedTable {
+    /// Returns a database with only the ranges that overlap the /24 or /56 of `address`.
+    pub fn read_subnet(&self, address: IpAddr) -> GeoDatabase {
+        let subnet = |first: u64| first..=first | 0xff;
+        let windows = match enclosing_subnet(address).address() {
+            IpAddr::V4(first) => [subnet(u32::from(first).into()), 0..=0],
+            IpAddr::V6(first) => [0..=0, subnet((u128::from(first) >> 64) as u64)],
+        };
+        let locations = self.table.decode_frames(&self.frames, windows);
+        self.table.wrap_locations(locations.expect("the built-in table is valid"))
     }
 }
 
@@ -137,7 +172,6 @@ fn parse_header(table: &'static [u8]) -> Option<BuiltinTableInfo> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::net::IpAddr;
 
     fn lookup_country(locations: &LocationTable, address: &str) -> String {
         let location = locations.lookup(address.parse::<IpAddr>().unwrap());
@@ -226,6 +260,19 @@ mod tests {
             regions < countries + countries / 10,
             "{regions} /64s located, but only {countries} allocated"
         );
+    }
+
+    #[test]
+    fn a_subnet_has_the_same_locations_and_prefixes_as_in_the_whole_table() {
+        for (_, table) in BuiltinTable::ALL {
+            let (whole, decompressed) = (table.load_database(), table.decompress());
+            for address in ["0.0.0.0", "1.0.0.1", "128.32.0.9", "255.255.255.255", "2607:f140::1", "ffff::"] {
+                let address = address.parse().unwrap();
+                let subnet = decompressed.read_subnet(address);
+                assert_eq!(subnet.lookup(address), whole.lookup(address), "{table:?}: {address}");
+                assert!(subnet.info().network_count < 10, "{table:?}: {address}");
+            }
+        }
     }
 
     #[test]

@@ -68,7 +68,7 @@ impl Geofeed {
 }
 
 /// Overlays all `geofeeds` on `locations`. The longest prefix wins. For equal prefixes, the first file wins.
-pub(super) fn apply_geofeeds(locations: &LocationTable, geofeeds: &[Geofeed]) -> LocationTable {
+pub(super) fn apply_geofeeds(locations: LocationTable, geofeeds: &[Geofeed]) -> LocationTable {
     let mut entries: Vec<&GeofeedEntry> = geofeeds.iter().flat_map(|geofeed| &geofeed.entries).collect();
     entries.sort_by_key(|entry| (entry.prefix.address(), entry.prefix.prefix_len()));
     entries.dedup_by_key(|entry| entry.prefix);
@@ -77,10 +77,7 @@ pub(super) fn apply_geofeeds(locations: &LocationTable, geofeeds: &[Geofeed]) ->
     let split = entries.partition_point(|entry| entry.prefix.address().is_ipv4());
     let v4 = flatten_prefixes(RangeBuilder::new_v4(), &entries[..split], 1);
     let v6 = flatten_prefixes(RangeBuilder::new_v6(), &entries[split..], 1 + split);
-    locations.overlay_ranges(&v4, &v6, |location, entry| match (entry as usize).checked_sub(1) {
-        Some(index) => entries[index].override_location(location),
-        None => location,
-    })
+    locations.overlay_ranges(v4, v6, |location, id| entries[id as usize - 1].override_location(location))
 }
 
 /// Flattens the nested geofeed prefixes of one family into disjoint address ranges, each with the ID of its

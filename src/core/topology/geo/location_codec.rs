@@ -11,7 +11,7 @@
 //!   IDs                          the location ID of each range
 //! ```
 
-use super::codec::{BinaryReader, BinaryWriter};
+use super::codec::{BinaryReader, BinaryWriter, ByteSink};
 use super::location::{Continent, Country, GeoLocation, GeoPoint, Subdivision};
 use super::location_table::{LocationRange, LocationTable};
 use crate::base::parallel::join;
@@ -22,28 +22,22 @@ const COUNTRY: u8 = 2;
 const SUBDIVISION: u8 = 4;
 const POINT: u8 = 8;
 const ASN: u8 = 16;
+/// The size of a location with all fields.
+pub(super) const LOCATION_BYTES_MAX: usize = 1 + 1 + 2 + 5 + 16 + 4;
 
 impl LocationTable {
     /// Serializes this address-to-location table to the binary format that [`decode`](LocationTable::decode)
     /// reads.
-    pub fn encode(&self) -> Vec<u8> {
-        let (mut writer, mut encoded) = (BinaryWriter::default(), BinaryWriter::default());
-        self.locations.iter().for_each(|location| encode_location(location, &mut encoded));
-        writer.write_u32(self.locations.len() as u32);
-        writer.write_u64(encoded.0.len() as u64);
-        writer.write_bytes(&encoded.0);
-        let location_count = self.locations.len();
-        encode_ranges(
-            self.v4.iter().map(|range| (range.start.into(), range.location_id)),
-            location_count,
-            &mut writer,
-        );
-        encode_ranges(
-            self.v6.iter().map(|range| (range.start, range.location_id)),
-            location_count,
-            &mut writer,
-        );
-        writer.0
+    pub fn encode(&self, sink: ByteSink<'_>) {
+        BinaryWriter::stream(sink, |writer| {
+            let count = self.locations.len();
+            writer.write_u32(count as u32);
+            writer.write_with_len(|writer| {
+                self.locations.iter().for_each(|location| encode_location(location, writer));
+            });
+            encode_ranges(self.v4.iter().map(|range| (range.start.into(), range.location_id)), count, writer);
+            encode_ranges(self.v6.iter().map(|range| (range.start, range.location_id)), count, writer);
+        });
     }
 
     /// Deserializes an address-to-location table written by `encode`. Returns `None` if the input is
@@ -79,7 +73,7 @@ fn decode_locations(mut reader: BinaryReader<'_>, count: usize) -> Option<Vec<Ge
 }
 
 /// Writes a bit mask of the location's known fields, then those fields.
-fn encode_location(location: &GeoLocation, writer: &mut BinaryWriter) {
+pub(super) fn encode_location(location: &GeoLocation, writer: &mut BinaryWriter) {
     let GeoLocation { continent, country, subdivision, point, asn } = location;
     let field = |is_known: bool, field: u8| if is_known { field } else { 0 };
     writer.write_u8(
@@ -100,7 +94,7 @@ fn encode_location(location: &GeoLocation, writer: &mut BinaryWriter) {
 }
 
 /// Reads a location written by `encode_location`. Returns `None` if it is truncated or invalid.
-fn decode_location(reader: &mut BinaryReader<'_>) -> Option<GeoLocation> {
+pub(super) fn decode_location(reader: &mut BinaryReader<'_>) -> Option<GeoLocation> {
     let field_mask = reader.read_u8()?;
     let mut location = GeoLocation::default();
     if field_mask & CONTINENT != 0 {
@@ -132,14 +126,13 @@ fn encode_ranges(
     let width = id_width(location_count);
     writer.write_u32(ranges.clone().count() as u32);
     writer.write_u8(width as u8);
-    let mut deltas = BinaryWriter::default();
-    let mut previous = 0;
-    for (start, _) in ranges.clone().skip(1) {
-        encode_delta(start - previous, &mut deltas);
-        previous = start;
-    }
-    writer.write_u64(deltas.0.len() as u64);
-    writer.write_bytes(&deltas.0);
+    writer.write_with_len(|writer| {
+        let mut previous = 0;
+        for (start, _) in ranges.clone().skip(1) {
+            encode_delta(start - previous, writer);
+            previous = start;
+        }
+    });
     ranges.for_each(|(_, location_id)| writer.write_bytes(&location_id.to_le_bytes()[..width]));
 }
 
@@ -265,6 +258,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::topology::geo::codec::collect_bytes;
 
     fn arb_location() -> impl Strategy<Value = GeoLocation> {
         let country = prop::sample::select(vec!["MY", "BR", "US"]);
@@ -321,7 +315,7 @@ mod tests {
         // panics.
         #[test]
         fn table_round_trips_and_rejects_wrong_length(table in arb_table(), index in any::<prop::sample::Index>(), bit in 0..8_u32) {
-            let mut bytes = table.encode();
+            let mut bytes = collect_bytes(|sink| table.encode(sink));
             prop_assert!(is_same(&LocationTable::decode(&bytes).unwrap(), &table));
             for cut in 0..bytes.len() {
                 prop_assert!(LocationTable::decode(&bytes[..cut]).is_none(), "{cut} of {}", bytes.len());
@@ -344,7 +338,7 @@ mod tests {
         let v4 =
             vec![LocationRange { start: 0, location_id: 65_536 }, LocationRange { start: 1, location_id: 7 }];
         let table = LocationTable { locations: locations.collect(), v4: v4.into(), v6: v6.into() };
-        assert!(is_same(&LocationTable::decode(&table.encode()).unwrap(), &table));
+        assert!(is_same(&LocationTable::decode(&collect_bytes(|sink| table.encode(sink))).unwrap(), &table));
     }
 
     #[test]
@@ -353,8 +347,8 @@ mod tests {
         let encode = |ranges: &[(u32, u32)]| {
             let v4 = ranges.iter().map(|&(start, location_id)| LocationRange { start, location_id });
             let v6 = vec![LocationRange { start: 0, location_id: 0 }];
-            LocationTable { locations: locations.clone(), v4: v4.collect::<Vec<_>>().into(), v6: v6.into() }
-                .encode()
+            let (v4, v6) = (v4.collect::<Vec<_>>().into(), v6.into());
+            collect_bytes(|sink| LocationTable { locations: locations.clone(), v4, v6 }.encode(sink))
         };
         assert!(LocationTable::decode(&encode(&[(0, 0), (1, 1)])).is_some());
         assert!(LocationTable::decode(&encode(&[(0, 0), (1, 2)])).is_none(), "invalid location ID");

@@ -4,15 +4,16 @@ use std::hash::{BuildHasher, Hash};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use hashbrown::hash_table::Entry;
-use hashbrown::{DefaultHashBuilder, HashMap, HashTable};
+use hashbrown::{DefaultHashBuilder, HashTable};
 
 use super::location::{GeoLocation, Prefix};
-use super::subnet_locations::enclosing_subnet;
-use crate::base::parallel::join;
+
+/// Number of combinations of two locations whose result a merge remembers.
+const MERGE_CACHE_LEN_MAX: usize = 1 << 18;
 
 /// Consecutive addresses with the same location, from `start` to the start of the next range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(C, packed(4))] // A City database has millions of IPv6 ranges, of which a quarter would be padding.
 pub struct LocationRange<A> {
     /// The first address: all 32 bits for IPv4, the upper 64 bits for IPv6.
     pub start: A,
@@ -75,70 +76,65 @@ impl LocationTable {
         Prefix::new_masked(address, prefix_len)
     }
 
-    /// Returns a table with only the ranges that overlap the /24 or /56 of `address`. All other addresses are
-    /// unknown.
-    pub(super) fn extract_subnet(&self, address: IpAddr) -> LocationTable {
-        let (mut table, mut interner) = (LocationTable::new_empty(), LocationInterner::default());
-        let remap_id = |location_id: u32| interner.intern(self.locations[location_id as usize]);
-        match enclosing_subnet(address).address() {
-            IpAddr::V4(v4) => {
-                table.v4 = extract_ranges(&self.v4, u32::from(v4), u32::from(v4) | 0xff, remap_id).into()
-            }
-            IpAddr::V6(v6) => {
-                table.v6 =
-                    extract_ranges(&self.v6, upper_half(v6.into()), upper_half(v6.into()) | 0xff, remap_id)
-                        .into()
-            }
-        }
-        LocationTable { locations: interner.locations, ..table }
-    }
-
     /// Merges this address-to-location table with the lower-priority table `lower`, which only fills in the
     /// fields that an address's location lacks here. See [`merge_locations`].
-    pub(super) fn merge_with_fallback(&self, lower: &LocationTable) -> LocationTable {
-        self.overlay_ranges(&lower.v4, &lower.v6, |location, lower_id| {
+    pub(super) fn merge_with_fallback(self, lower: LocationTable) -> LocationTable {
+        let (v4, v6) = (Arc::unwrap_or_clone(lower.v4), Arc::unwrap_or_clone(lower.v6));
+        self.overlay_ranges(v4, v6, |location, lower_id| {
             merge_locations(location, lower.locations[lower_id as usize])
         })
     }
 
-    /// Returns a copy of this address-to-location table with the address ranges `v4` and `v6`, such as those
-    /// of a geofeed, applied on top. `combine` computes each new location from the old one and the ID of the
-    /// overlaid range at those addresses. For ID 0 (no overlay), it must leave an unknown location unknown.
+    /// Applies the ranges `v4` and `v6`, such as those of a geofeed, on top of this table, in place. `combine`
+    /// computes each new location from the old one and the ID of the overlaid range. ID 0 changes nothing.
+    /// Locations that are no longer used remain until [`LocationTable::map_locations`].
     pub(super) fn overlay_ranges(
-        &self,
-        v4: &[LocationRange<u32>],
-        v6: &[LocationRange<u64>],
+        self,
+        v4: Vec<LocationRange<u32>>,
+        v6: Vec<LocationRange<u64>>,
         combine: impl Fn(GeoLocation, u32) -> GeoLocation,
     ) -> LocationTable {
-        let mut interner = LocationInterner::default();
-        let mut cache: HashMap<(u32, u32), u32> = HashMap::default();
-        // A geofeed covers few ranges, so the uncovered ones bypass the hash map.
-        let uncovered: &mut [Option<u32>] = &mut vec![None; self.locations.len()];
+        let cache_len = (self.locations.len() + v4.len() + v6.len()).next_power_of_two();
+        let mut cache = vec![((0, 0), 0); cache_len.min(MERGE_CACHE_LEN_MAX)];
+        let mut interner = LocationInterner::from_distinct(self.locations);
         let mut combined_id = |base_id: u32, overlay_id: u32| {
-            let mut compute = || interner.intern(combine(self.locations[base_id as usize], overlay_id));
-            match (overlay_id, &mut uncovered[base_id as usize]) {
-                (0, Some(id)) => *id,
-                (0, unset) => *unset.insert(compute()),
-                _ => *cache.entry((base_id, overlay_id)).or_insert_with(compute),
+            if overlay_id == 0 {
+                return base_id;
             }
+            let slot = (base_id ^ overlay_id.wrapping_mul(0x9e37_79b1)) as usize & (cache.len() - 1);
+            if cache[slot].0 != (base_id, overlay_id) {
+                let base = interner.locations[base_id as usize];
+                let combined = combine(base, overlay_id);
+                let id = if combined == base { base_id } else { interner.intern(combined) };
+                cache[slot] = ((base_id, overlay_id), id);
+            }
+            cache[slot].1
         };
-        let v4 = merge_ranges(&self.v4, v4, &mut combined_id).into();
-        let v6 = merge_ranges(&self.v6, v6, &mut combined_id).into();
+        let v4 = merge_ranges(Arc::unwrap_or_clone(self.v4), v4, &mut combined_id).into();
+        let v6 = merge_ranges(Arc::unwrap_or_clone(self.v6), v6, &mut combined_id).into();
         LocationTable { locations: interner.locations, v4, v6 }
     }
 
-    /// Applies `transform` to every location. It must leave an unknown location unknown.
-    pub(super) fn map_locations(&self, transform: impl Fn(GeoLocation) -> GeoLocation) -> LocationTable {
-        let mut interner = LocationInterner::with_capacity(self.locations.len());
-        let ids: Vec<u32> =
-            self.locations.iter().map(|location| interner.intern(transform(*location))).collect();
-        let locations = interner.locations;
-        if locations.len() == ids.len() {
-            // All locations are still distinct, so the ranges stay valid.
-            return LocationTable { locations, v4: Arc::clone(&self.v4), v6: Arc::clone(&self.v6) };
+    /// Applies `transform` to every location in place, and removes unused and duplicate locations. `transform`
+    /// must leave an unknown location unknown.
+    pub(super) fn map_locations(mut self, transform: impl Fn(GeoLocation) -> GeoLocation) -> LocationTable {
+        let mut is_used = vec![false; self.locations.len()];
+        is_used[0] = true;
+        self.v4.iter().for_each(|range| is_used[range.location_id as usize] = true);
+        self.v6.iter().for_each(|range| is_used[range.location_id as usize] = true);
+        let (mut index, mut ids) = (LocationIndex::with_capacity(is_used.len()), vec![0; is_used.len()]);
+        for old_id in (0..ids.len()).filter(|id| is_used[*id]) {
+            let location = transform(self.locations[old_id]);
+            ids[old_id] = index.find_or_add(&location, &self.locations);
+            self.locations[ids[old_id] as usize] = location;
         }
-        let (v4, v6) = join(|| remap_ranges(&self.v4, &ids), || remap_ranges(&self.v6, &ids));
-        LocationTable { locations, v4: v4.into(), v6: v6.into() }
+        if index.ids.len() < ids.len() {
+            self.locations.truncate(index.ids.len());
+            remap_ranges(Arc::make_mut(&mut self.v4), &ids);
+            remap_ranges(Arc::make_mut(&mut self.v6), &ids);
+        }
+        self.locations.shrink_to_fit();
+        self
     }
 }
 
@@ -170,42 +166,56 @@ pub(super) fn merge_locations(upper: GeoLocation, lower: GeoLocation) -> GeoLoca
 /// Deduplicates locations and assigns them IDs. ID 0 is the unknown location.
 pub(super) struct LocationInterner {
     pub(super) locations: Vec<GeoLocation>,
-    ids: HashTable<u32>,
-    hasher: DefaultHashBuilder,
+    index: LocationIndex,
 }
 
 impl Default for LocationInterner {
-    /// Creates an interner that assigns IDs to distinct locations, with minimal initial capacity.
     fn default() -> LocationInterner {
-        LocationInterner::with_capacity(1)
+        LocationInterner::from_distinct(vec![GeoLocation::default()])
     }
 }
 
 impl LocationInterner {
-    /// Creates an interner, which assigns an ID to each distinct location, with space for `capacity`
-    /// locations. ID 0 is the unknown location.
-    pub(super) fn with_capacity(capacity: usize) -> LocationInterner {
-        let (ids, hasher) = (HashTable::with_capacity(capacity), DefaultHashBuilder::default());
-        let mut interner = LocationInterner { locations: Vec::with_capacity(capacity), ids, hasher };
-        interner.intern(GeoLocation::default());
-        interner
+    /// Creates an interner in which each of `locations` has its index as its ID.
+    fn from_distinct(locations: Vec<GeoLocation>) -> LocationInterner {
+        let mut index = LocationIndex::with_capacity(locations.len());
+        let LocationIndex { ids, hasher } = &mut index;
+        let hash = |id: &u32| hasher.hash_one(hash_key(&locations[*id as usize]));
+        for id in 0..locations.len() as u32 {
+            ids.insert_unique(hash(&id), id, hash);
+        }
+        LocationInterner { locations, index }
     }
 
     /// Returns the ID of `location`, assigning one if it is new.
     pub(super) fn intern(&mut self, location: GeoLocation) -> u32 {
-        let LocationInterner { locations, ids, hasher } = self;
-        let hash = |location: &GeoLocation| hasher.hash_one(hash_key(location));
-        let is_match = |id: &u32| hash_key(&locations[*id as usize]) == hash_key(&location);
-        match ids.entry(hash(&location), is_match, |id| hash(&locations[*id as usize])) {
-            Entry::Occupied(occupied) => *occupied.get(),
-            Entry::Vacant(vacant) => {
-                let id =
-                    u32::try_from(locations.len()).expect("there are fewer than 2^32 distinct locations");
-                vacant.insert(id);
-                locations.push(location);
-                id
-            }
+        let id = self.index.find_or_add(&location, &self.locations);
+        if id as usize == self.locations.len() {
+            self.locations.push(location);
         }
+        id
+    }
+}
+
+/// Finds the IDs of locations that are stored elsewhere.
+struct LocationIndex {
+    ids: HashTable<u32>,
+    hasher: DefaultHashBuilder,
+}
+
+impl LocationIndex {
+    fn with_capacity(capacity: usize) -> LocationIndex {
+        LocationIndex { ids: HashTable::with_capacity(capacity), hasher: DefaultHashBuilder::default() }
+    }
+
+    /// Returns the ID of `location`. A new location gets the next ID, and the caller must store it at that
+    /// index of `locations`.
+    fn find_or_add(&mut self, location: &GeoLocation, locations: &[GeoLocation]) -> u32 {
+        let LocationIndex { ids, hasher } = self;
+        let next_id = u32::try_from(ids.len()).expect("there are fewer than 2^32 distinct locations");
+        let hash = |location: &GeoLocation| hasher.hash_one(hash_key(location));
+        let is_match = |id: &u32| hash_key(&locations[*id as usize]) == hash_key(location);
+        *ids.entry(hash(location), is_match, |id| hash(&locations[*id as usize])).or_insert(next_id).get()
     }
 }
 
@@ -224,73 +234,64 @@ pub(super) fn push_range<A>(ranges: &mut Vec<LocationRange<A>>, start: A, locati
 }
 
 /// Merges two sorted lists of address ranges into one, splitting at every boundary of either list. `combine`
-/// computes each piece's location ID from its IDs in `base` and `overlays`.
+/// computes each piece's location ID from its IDs in `base` and `overlay`. Reuses the longer list's memory.
 fn merge_ranges<A: Copy + Ord>(
-    base: &[LocationRange<A>],
-    overlays: &[LocationRange<A>],
+    base: Vec<LocationRange<A>>,
+    overlay: Vec<LocationRange<A>>,
     mut combine: impl FnMut(u32, u32) -> u32,
 ) -> Vec<LocationRange<A>> {
-    let mut merged = Vec::with_capacity(base.len().max(overlays.len()));
-    // `current` is the location ID in `base` at this position. `rest` holds the ranges of `base` that start
-    // later.
-    let (mut current, mut rest) = (0, base);
-    for (index, overlay) in overlays.iter().enumerate() {
-        if let [first, later @ ..] = rest
-            && first.start == overlay.start
-        {
-            (current, rest) = (first.location_id, later);
+    let is_base_longer = base.len() >= overlay.len();
+    let (mut long, short) = if is_base_longer { (base, overlay) } else { (overlay, base) };
+    // The result is written from the front. With this much space there, it never overtakes the unread ranges.
+    let long_len = long.len();
+    long.reserve_exact(short.len());
+    long.extend_from_slice(&short);
+    long.copy_within(..long_len, short.len());
+    let (mut long_index, mut short_index, mut len) = (short.len(), 0, 0);
+    let (mut long_id, mut short_id) = (0, 0);
+    loop {
+        let next = [long.get(long_index).copied(), short.get(short_index).copied()];
+        let start = match next {
+            [Some(a), Some(b)] => { a.start }.min(b.start),
+            [Some(only), None] | [None, Some(only)] => only.start,
+            [None, None] => break,
+        };
+        let [next_long, next_short] = next.map(|range| range.filter(|range| start == { range.start }));
+        if let Some(range) = next_long {
+            (long_id, long_index) = (range.location_id, long_index + 1);
         }
-        push_range(&mut merged, overlay.start, combine(current, overlay.location_id));
-        let next = overlays.get(index + 1);
-        while let [first, later @ ..] = rest
-            && !matches!(next, Some(next) if next.start <= first.start)
-        {
-            (current, rest) = (first.location_id, later);
-            push_range(&mut merged, first.start, combine(current, overlay.location_id));
+        if let Some(range) = next_short {
+            (short_id, short_index) = (range.location_id, short_index + 1);
+        }
+        let location_id =
+            if is_base_longer { combine(long_id, short_id) } else { combine(short_id, long_id) };
+        if len == 0 || long[len - 1].location_id != location_id {
+            long[len] = LocationRange { start, location_id };
+            len += 1;
         }
     }
-    merged.shrink_to_fit();
-    merged
+    long.truncate(len);
+    long.shrink_to_fit();
+    long
 }
 
 /// Translates the location IDs of `ranges` through `ids`, and merges adjacent ranges that become equal.
-fn remap_ranges<A: Copy>(ranges: &[LocationRange<A>], ids: &[u32]) -> Vec<LocationRange<A>> {
-    let mut remapped = Vec::with_capacity(ranges.len());
-    for range in ranges {
-        push_range(&mut remapped, range.start, ids[range.location_id as usize]);
-    }
-    remapped.shrink_to_fit();
-    remapped
+fn remap_ranges<A>(ranges: &mut Vec<LocationRange<A>>, ids: &[u32]) {
+    ranges.iter_mut().for_each(|range| range.location_id = ids[range.location_id as usize]);
+    ranges.dedup_by_key(|range| range.location_id);
+    ranges.shrink_to_fit();
 }
 
 /// Returns the index of the address range that contains `address`. `ranges` must be sorted, and each extends
 /// to the start of the next.
-fn find_range_index<A: Ord>(ranges: &[LocationRange<A>], address: A) -> usize {
-    ranges.partition_point(|range| range.start <= address) - 1
+fn find_range_index<A: Copy + Ord>(ranges: &[LocationRange<A>], address: A) -> usize {
+    ranges.partition_point(|range| address >= { range.start }) - 1
 }
 
 /// Returns the start of the range that contains `address`, and the start of the next range, if any.
 fn range_bounds<A: Copy + Ord>(ranges: &[LocationRange<A>], address: A) -> (A, Option<A>) {
     let index = find_range_index(ranges, address);
     (ranges[index].start, ranges.get(index + 1).map(|next| next.start))
-}
-
-/// Keeps only the ranges that overlap `first..=last`, translating their location IDs with `remap_id`. All
-/// other addresses become unknown.
-fn extract_ranges<A: Copy + Default + Ord>(
-    ranges: &[LocationRange<A>],
-    first: A,
-    last: A,
-    mut remap_id: impl FnMut(u32) -> u32,
-) -> Vec<LocationRange<A>> {
-    let (from, to) = (find_range_index(ranges, first), find_range_index(ranges, last));
-    let mut extracted =
-        Vec::from_iter((from > 0).then(|| LocationRange { start: A::default(), location_id: 0 }));
-    ranges[from..=to]
-        .iter()
-        .for_each(|range| push_range(&mut extracted, range.start, remap_id(range.location_id)));
-    ranges.get(to + 1).into_iter().for_each(|next| push_range(&mut extracted, next.start, 0));
-    extracted
 }
 
 /// Returns the length of the widest prefix around `address` that fits in the address range `first..end`. An

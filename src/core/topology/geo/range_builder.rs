@@ -45,8 +45,15 @@ impl RangeBuilder<u64> {
 
 impl<A: TryFrom<u128>> RangeBuilder<A> {
     /// Assigns `location_id` to `first..=last`. Addresses that already have a location keep it.
+    #[inline]
     pub(super) fn assign_range(&mut self, first: u128, last: u128, location_id: u32) {
         let Some(next) = self.next else { return };
+        let low_mask = (1 << self.ignored_bits) - 1;
+        if first == next && first & low_mask == 0 && last & low_mask == low_mask && last < self.max_address {
+            // The common case: complete units that follow the previous range.
+            self.next = Some(last + 1);
+            return self.emit_unit(first, location_id);
+        }
         if first > next {
             self.append_run(next, first - 1, 0);
         }
@@ -116,7 +123,7 @@ impl<A: TryFrom<u128>> RangeBuilder<A> {
 
 /// Returns the location ID that covers most addresses of a /64. `pieces` are `(location ID, address count)`
 /// in address order. On a tie, the first known location wins.
-pub(super) fn majority_location(pieces: &[(u32, u128)]) -> u32 {
+fn majority_location(pieces: &[(u32, u128)]) -> u32 {
     // Sort by location so that adjacent parts with the same location can be summed.
     let mut sorted = pieces.to_vec();
     sorted.sort_unstable_by_key(|(location_id, _)| *location_id);

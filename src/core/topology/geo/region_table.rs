@@ -14,10 +14,14 @@
 //!   regions   a byte per range with a country's number or SAME_COUNTRY: the region's number within the country
 //! ```
 
+use std::ops::RangeInclusive;
+
 use super::location::{Country, GeoLocation, GeoPoint, Subdivision};
 use super::location_table::{LocationRange, LocationTable};
 use super::subnet_locations::{SUBNET_LEN_V4, SUBNET_LEN_V6};
-use super::table_file::{decompress_next_frame, read_leb128, split_header};
+use super::table_file::{
+    ALL_ADDRESSES, AddressWindows, RangeCollector, decompress_frames, read_leb128, split_header,
+};
 use crate::base::parallel::join;
 
 /// The prefix length of the smallest IPv4 range.
@@ -41,27 +45,32 @@ const HOST_BITS: u32 = 8;
 /// Decodes the built-in GeoIP region table into the region (country or subdivision, with coordinates) of
 /// every address. Returns `None` if it is corrupt.
 pub fn decode_table(table: &[u8]) -> Option<LocationTable> {
-    let (_, mut frames) = split_header(table).filter(|(header, _)| header.lines().next() == Some(FORMAT))?;
+    split_header(table).filter(|(header, _)| header.lines().next() == Some(FORMAT))?;
+    decode_frames(&decompress_frames(table)?, ALL_ADDRESSES)
+}
+
+/// Decodes the ranges that overlap the windows from the table's decompressed frames.
+pub(super) fn decode_frames(
+    frames: &[Vec<u8>],
+    [window_v4, window_v6]: AddressWindows,
+) -> Option<LocationTable> {
+    let (list, columns) = frames.split_first()?;
+    let ([v4, v6], []) = columns.as_chunks() else { return None };
     let mut locations = vec![GeoLocation::default()];
     // For each country, the index of its first region in `locations`.
     let mut country_offsets = Vec::new();
-    for bytes in decompress_next_frame(&mut frames)?.chunks(REGION_BYTES) {
+    for bytes in list.chunks(REGION_BYTES) {
         let region = decode_region(bytes.try_into().ok()?)?;
         if locations.last()?.country != region.country {
             country_offsets.push(u32::try_from(locations.len()).ok()?);
         }
         locations.push(region);
     }
-    let mut columns = || {
-        Some([
-            decompress_next_frame(&mut frames)?,
-            decompress_next_frame(&mut frames)?,
-            decompress_next_frame(&mut frames)?,
-        ])
-    };
-    let (v4, v6, count) = (columns()?, columns()?, locations.len());
-    let (v4, v6) =
-        join(|| decode_ranges(&v4, &country_offsets, count), || decode_ranges(&v6, &country_offsets, count));
+    let count = locations.len();
+    let (v4, v6) = join(
+        || decode_ranges(v4, &country_offsets, count, window_v4),
+        || decode_ranges(v6, &country_offsets, count, window_v6),
+    );
     Some(LocationTable { locations, v4: v4?.into(), v6: v6?.into() })
 }
 
@@ -87,12 +96,13 @@ fn decode_ranges<A: TryFrom<u64>>(
     [starts, countries, regions]: &[Vec<u8>; 3],
     country_offsets: &[u32],
     location_count: usize,
+    window: RangeInclusive<u64>,
 ) -> Option<Vec<LocationRange<A>>> {
     let (mut starts, mut regions) = (&starts[..], regions.iter());
-    let mut ranges = Vec::with_capacity(countries.len());
+    let mut ranges = RangeCollector::new(window);
     let (mut unit, mut country_offset, mut second_last, mut last) = (0, 0, 0, 0);
-    for &country in countries {
-        if !ranges.is_empty() {
+    for (index, &country) in countries.iter().enumerate() {
+        if index > 0 {
             unit = read_next_start(&mut starts, unit)?;
         }
         let location_id = match country {
@@ -108,10 +118,12 @@ fn decode_ranges<A: TryFrom<u64>>(
         if location_id as usize >= location_count {
             return None;
         }
-        ranges.push(LocationRange { start: A::try_from(unit << HOST_BITS).ok()?, location_id });
+        if !ranges.push(unit << HOST_BITS, location_id)? {
+            return ranges.finish();
+        }
         (second_last, last) = (last, location_id);
     }
-    (!ranges.is_empty() && starts.is_empty() && regions.len() == 0).then_some(ranges)
+    ranges.finish().filter(|_| starts.is_empty() && regions.len() == 0)
 }
 
 /// Decodes the start of the next address range from `starts`, given the start of the `previous` one, and

@@ -1,7 +1,6 @@
 //! Merges all geolocation sources: databases first, then geofeeds on top. Country and subdivision tables fill
 //! in the rest.
 
-use std::borrow::Cow;
 use std::net::IpAddr;
 
 use super::countries;
@@ -29,11 +28,18 @@ impl LocationTable {
         databases: impl IntoIterator<Item = &'a GeoDatabase>,
         geofeeds: &[Geofeed],
     ) -> LocationTable {
-        let mut layers = databases.into_iter().map(|database| Cow::Borrowed(database.locations()));
-        let first = layers.next().unwrap_or_else(|| Cow::Owned(LocationTable::new_empty()));
-        let mut locations = layers.fold(first, |upper, lower| Cow::Owned(upper.merge_with_fallback(&lower)));
+        LocationTable::from_tables(
+            databases.into_iter().map(|database| database.locations().clone()),
+            geofeeds,
+        )
+    }
+
+    /// Merges the tables of databases like [`LocationTable::from_sources`], but without copying them.
+    pub fn from_tables(tables: impl Iterator<Item = LocationTable>, geofeeds: &[Geofeed]) -> LocationTable {
+        let mut locations =
+            tables.reduce(LocationTable::merge_with_fallback).unwrap_or_else(LocationTable::new_empty);
         if geofeeds.iter().any(|geofeed| !geofeed.entries.is_empty()) {
-            locations = Cow::Owned(geofeed::apply_geofeeds(&locations, geofeeds));
+            locations = geofeed::apply_geofeeds(locations, geofeeds);
         }
         locations.map_locations(fill_derived_fields)
     }
@@ -80,8 +86,6 @@ mod tests {
     use crate::topology::geo::geofeed::GeofeedEntry;
     use crate::topology::geo::location::{Continent, Country, Subdivision};
     use crate::topology::geo::location_table::{LocationRange, merge_locations};
-    use crate::topology::geo::record::GeoRecord;
-    use crate::topology::geo::subdivisions::SubdivisionNames;
     use crate::topology::geo::test_databases::build_mmdb;
     use maxminddb_writer::metadata::IpVersion;
     use proptest::prelude::*;
@@ -89,6 +93,11 @@ mod tests {
 
     fn build_database(networks: &[(&str, Value)]) -> GeoDatabase {
         GeoDatabase::parse("test.mmdb", build_mmdb(IpVersion::V6, networks)).unwrap()
+    }
+
+    fn decode_record(record: Value) -> Option<GeoLocation> {
+        let database = GeoDatabase::parse("x", build_mmdb(IpVersion::V4, &[("0.0.0.0/1", record)])).ok()?;
+        Some(database.lookup(IpAddr::from([0; 4]))?.0)
     }
 
     fn build_geofeed(entries: &[(&str, &str, &str)]) -> Geofeed {
@@ -277,11 +286,11 @@ mod tests {
 
     fn are_ranges_valid<A: Ord + Default + Copy>(ranges: &[LocationRange<A>], location_count: usize) -> bool {
         let neighbors = ranges.windows(2);
-        ranges[0].start == A::default()
+        A::default() == { ranges[0].start }
             && ranges.iter().all(|range| (range.location_id as usize) < location_count)
-            && neighbors
-                .into_iter()
-                .all(|pair| pair[0].start < pair[1].start && pair[0].location_id != pair[1].location_id)
+            && neighbors.into_iter().all(|pair| {
+                { pair[0].start }.lt(&{ pair[1].start }) && pair[0].location_id != pair[1].location_id
+            })
     }
 
     proptest! {
@@ -295,7 +304,6 @@ mod tests {
             let databases: Vec<GeoDatabase> =
                 files.iter().filter_map(|file| GeoDatabase::parse("x", file.clone()).ok()).collect();
             prop_assume!(databases.len() == files.len());
-            let names = SubdivisionNames::new();
             let locations = LocationTable::from_sources(&databases, &geofeeds);
             prop_assert!(are_ranges_valid(&locations.v4, locations.locations.len()) && are_ranges_valid(&locations.v6, locations.locations.len()));
             prop_assert_eq!(locations.locations[0], GeoLocation::default());
@@ -312,8 +320,8 @@ mod tests {
                     if found.network().unwrap().is_ipv4() != address.is_ipv4() {
                         continue;
                     }
-                    let record: Option<GeoRecord> = found.decode().unwrap();
-                    naive = merge_locations(naive, record.unwrap_or_default().to_location(&names));
+                    let record: Option<Value> = found.decode().unwrap();
+                    naive = merge_locations(naive, record.and_then(decode_record).unwrap_or_default());
                 }
                 let covering = entries().filter(|entry| entry.prefix.contains(address));
                 // Reverse because `max_by_key` returns the last of equal lengths, but the first file must

@@ -1,8 +1,13 @@
 //! A compressed trie that partitions the address space into the fewest prefixes that each have one value.
 
+pub(crate) mod merge;
+pub(crate) mod runs;
+mod view;
+
 use std::fmt;
 use std::sync::Arc;
 
+use self::view::TrieView;
 use super::codec::{BinaryReader, BinaryWriter};
 
 /// Exclusive upper bound on a map's values.
@@ -28,13 +33,15 @@ const NODE_FANOUT: u32 = 1 << NODE_BITS;
 ///          root[16 bits] ----> node[8 bits] -> node …    each an entry: a value, or the next node
 /// ```
 ///
-/// Clones share memory.
+/// Clones share memory, and different maps can share one trie: see [`merge`].
 #[derive(Clone)]
 pub struct PrefixMap {
     root: Arc<[RootEntry]>,
     nodes: Arc<[TrieNode]>,
     entries: RunTable,
     prefix_count: usize,
+    /// Translates the values of a trie that other maps share. `None` if the trie holds this map's own values.
+    view: Option<Arc<TrieView>>,
 }
 
 /// A root table entry: a leaf or a reference to a node. A leaf holds its value above the prefix length, which
@@ -117,24 +124,6 @@ impl RunTable {
         }
     }
 
-    /// Packs the entries of a prefix trie, each a value or a child node, into 16 bits each if all of them
-    /// fit, or else into 32 bits.
-    fn new(runs: &[RunEntry]) -> RunTable {
-        let narrow = |run: &RunEntry| match *run {
-            RunEntry::Value(value) => u16::try_from(value).ok().filter(|value| value & NARROW_NODE_FLAG == 0),
-            RunEntry::Node(child) => u16::try_from(child).ok().map(|child| child | NARROW_NODE_FLAG),
-        };
-        let wide = |run: &RunEntry| match *run {
-            RunEntry::Value(value) => value,
-            RunEntry::Node(child) => child | WIDE_NODE_FLAG,
-        };
-        if runs.iter().all(|run| narrow(run).is_some()) {
-            RunTable::Narrow(runs.iter().map(|run| narrow(run).unwrap_or_default()).collect())
-        } else {
-            RunTable::Wide(runs.iter().map(wide).collect())
-        }
-    }
-
     /// Returns the heap memory, in bytes, that this table of prefix trie entries occupies.
     fn size_bytes(&self) -> usize {
         match self {
@@ -196,24 +185,8 @@ impl PrefixMap {
     /// (16..=56), which limits the length of the prefixes. That limit is the client subnet length: 24 for
     /// IPv4, 56 for IPv6.
     pub(crate) fn new(runs: impl IntoIterator<Item = (u64, u32)>, max_prefix_len: u8) -> PrefixMap {
-        assert!((16..=56).contains(&max_prefix_len), "unsupported maximum prefix length {max_prefix_len}");
-        let mut builder = PrefixMapBuilder::new();
-        let mut open: Option<(u64, u32)> = None;
-        for (start, value) in runs {
-            assert!(value < VALUES_MAX, "prefix map value {value} is out of range");
-            assert!(
-                start << max_prefix_len == 0,
-                "an address range in the prefix map is not aligned to the maximum prefix length"
-            );
-            match open {
-                Some((_, previous)) if previous == value => continue,
-                Some((from, previous)) => builder.add_run(from, start - 1, previous),
-                None => assert_eq!(start, 0, "the first address range in the prefix map must start at 0"),
-            }
-            open = Some((start, value));
-        }
-        let (from, value) = open.unwrap_or((0, 0));
-        builder.add_run(from, u64::MAX, value);
+        let mut builder = PrefixMapBuilder::new(max_prefix_len);
+        runs.into_iter().for_each(|(start, value)| builder.push(start, value));
         builder.finish()
     }
 
@@ -239,6 +212,26 @@ impl PrefixMap {
     /// contains it.
     #[inline(always)]
     pub(crate) fn get(&self, key: u64) -> (u32, u8) {
+        match &self.view {
+            None => self.get_in_trie(key),
+            Some(view) => view.get(self, key),
+        }
+    }
+
+    /// Returns only the value for an address, given as its leading 64 bits.
+    #[inline(always)]
+    pub(crate) fn get_value(&self, key: u64) -> u32 {
+        self.translate(self.get_in_trie(key).0)
+    }
+
+    /// Converts a value of the trie to the value of this map.
+    #[inline(always)]
+    fn translate(&self, value: u32) -> u32 {
+        self.view.as_ref().map_or(value, |view| view.values[value as usize])
+    }
+
+    #[inline(always)]
+    fn get_in_trie(&self, key: u64) -> (u32, u8) {
         let entry = self.root[(key >> 48) as usize];
         let Some(mut node_index) = entry.node_index() else { return (entry.0 >> 8, entry.0 as u8) };
         let (mut rest, mut consumed_bits) = (key << ROOT_BITS, ROOT_BITS);
@@ -283,6 +276,7 @@ impl PrefixMap {
     }
 
     /// Serializes this prefix trie to `writer` in the binary format that [`decode`](PrefixMap::decode) reads.
+    /// Omits the view of a shared trie, which [`merge::encode_maps`] includes.
     pub(crate) fn encode(&self, writer: &mut BinaryWriter) {
         writer.write_u64(self.prefix_count as u64);
         self.root.iter().for_each(|entry| writer.write_u32(entry.0));
@@ -338,7 +332,7 @@ impl PrefixMap {
             2 => RunTable::Narrow(read_table(reader, count, u16::from_le_bytes)?),
             _ => RunTable::Wide(read_table(reader, count, u32::from_le_bytes)?),
         };
-        Some(PrefixMap { root, nodes, entries, prefix_count })
+        Some(PrefixMap { root, nodes, entries, prefix_count, view: None })
     }
 
     /// Returns the number of IP prefixes into which this map divides the address space.
@@ -346,9 +340,11 @@ impl PrefixMap {
         self.prefix_count
     }
 
-    /// Returns the heap memory, in bytes, that this prefix trie occupies.
+    /// Returns the heap memory, in bytes, that this map occupies. A shared trie counts in equal parts toward
+    /// each of its maps.
     pub(crate) fn size_bytes(&self) -> usize {
-        size_of_val(&*self.root) + size_of_val(&*self.nodes) + self.entries.size_bytes()
+        let trie_bytes = size_of_val(&*self.root) + size_of_val(&*self.nodes) + self.entries.size_bytes();
+        self.view.as_ref().map_or(trie_bytes, |view| view.size_bytes(trie_bytes))
     }
 }
 
@@ -365,15 +361,56 @@ fn last_key_in_prefix(key: u64, prefix_len: u8) -> u64 {
 }
 
 /// Builds a map one prefix at a time, in address order.
-struct PrefixMapBuilder {
+pub(crate) struct PrefixMapBuilder {
+    max_prefix_len: u8,
+    /// The start and value of the run whose end is not yet known.
+    open_run: Option<(u64, u32)>,
     root: Vec<RootEntry>,
     nodes: Vec<TrieNode>,
-    runs: Vec<RunEntry>,
+    runs: RunTableBuilder,
     prefix_count: usize,
     /// The unfinished nodes that contain the next prefix, outermost first.
     open: Vec<PartialNode>,
     /// Empty nodes whose allocations can be reused.
     spare: Vec<PartialNode>,
+}
+
+/// The entries of a [`RunTable`]. They are in `narrow` until one does not fit, and then all are in `wide`.
+#[derive(Default)]
+struct RunTableBuilder {
+    narrow: Vec<u16>,
+    wide: Vec<u32>,
+}
+
+impl RunTableBuilder {
+    fn len(&self) -> usize {
+        self.narrow.len() + self.wide.len()
+    }
+
+    #[inline]
+    fn push(&mut self, run: RunEntry) {
+        let (number, narrow_flag, wide_flag) = match run {
+            RunEntry::Value(value) => (value, 0, 0),
+            RunEntry::Node(child) => (child, NARROW_NODE_FLAG, WIDE_NODE_FLAG),
+        };
+        if self.wide.is_empty() {
+            if number < NARROW_NODE_FLAG.into() {
+                return self.narrow.push(number as u16 | narrow_flag);
+            }
+            let widen =
+                |run: u16| u32::from(run & !NARROW_NODE_FLAG) | u32::from(run & NARROW_NODE_FLAG) << 16;
+            self.wide = std::mem::take(&mut self.narrow).into_iter().map(widen).collect();
+        }
+        self.wide.push(number | wide_flag);
+    }
+
+    fn finish(self) -> RunTable {
+        if self.wide.is_empty() {
+            RunTable::Narrow(self.narrow.into())
+        } else {
+            RunTable::Wide(self.wide.into())
+        }
+    }
 }
 
 /// A trie node that is not yet full.
@@ -388,17 +425,36 @@ struct PartialNode {
 }
 
 impl PrefixMapBuilder {
-    /// Creates an empty builder for a trie that maps IP prefixes to values.
-    fn new() -> PrefixMapBuilder {
+    /// Creates an empty builder. See [`PrefixMap::new`] for `max_prefix_len`.
+    pub(crate) fn new(max_prefix_len: u8) -> PrefixMapBuilder {
+        assert!((16..=56).contains(&max_prefix_len), "unsupported maximum prefix length {max_prefix_len}");
         let root = Vec::with_capacity(1 << ROOT_BITS);
         PrefixMapBuilder {
+            max_prefix_len,
+            open_run: None,
             root,
             nodes: Vec::new(),
-            runs: Vec::new(),
+            runs: RunTableBuilder::default(),
             prefix_count: 0,
             open: Vec::new(),
             spare: Vec::new(),
         }
+    }
+
+    /// Adds the next of the runs that [`PrefixMap::new`] describes.
+    #[inline]
+    pub(crate) fn push(&mut self, start: u64, value: u32) {
+        assert!(value < VALUES_MAX, "prefix map value {value} is out of range");
+        assert!(
+            start << self.max_prefix_len == 0,
+            "an address range in the prefix map is not aligned to the maximum prefix length"
+        );
+        match self.open_run {
+            Some((_, previous)) if previous == value => return,
+            Some((from, previous)) => self.add_run(from, start - 1, previous),
+            None => assert_eq!(start, 0, "the first address range in the prefix map must start at 0"),
+        }
+        self.open_run = Some((start, value));
     }
 
     /// Maps the addresses `from..=last`, given as their leading 64 bits, to `value` by adding the largest
@@ -455,7 +511,7 @@ impl PrefixMapBuilder {
         });
         let run_starts = full.run_starts.map(|word| [word as u32, (word >> 32) as u32]);
         let node = TrieNode { first_run, first_child, runs_before, run_starts };
-        self.runs.append(&mut full.runs);
+        full.runs.drain(..).for_each(|run| self.runs.push(run));
         self.nodes.append(&mut full.nodes);
         (full.run_starts, full.filled) = ([0; BITMAP_WORDS], 0);
         self.spare.push(full);
@@ -471,18 +527,21 @@ impl PrefixMapBuilder {
         }
     }
 
-    /// Builds the map. Panics unless the address ranges added so far cover the entire address space.
-    fn finish(self) -> PrefixMap {
+    /// Extends the last run to the end of the address space, and builds the map.
+    pub(crate) fn finish(mut self) -> PrefixMap {
+        let (from, value) = self.open_run.unwrap_or((0, 0));
+        self.add_run(from, u64::MAX, value);
         assert!(
             self.open.is_empty() && self.root.len() == 1 << ROOT_BITS,
             "the ranges in the prefix map must cover the entire address space"
         );
-        let entries = RunTable::new(&self.runs);
+        let entries = self.runs.finish();
         PrefixMap {
             root: self.root.into(),
             nodes: self.nodes.into(),
             entries,
             prefix_count: self.prefix_count,
+            view: None,
         }
     }
 }
@@ -504,6 +563,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::topology::geo::codec::collect_bytes;
 
     /// Returns the value at `key` by linear search.
     fn scan_value(runs: &[(u64, u32)], key: u64) -> u32 {
@@ -520,7 +580,7 @@ mod tests {
 
     /// Generates sorted runs that start at 0, both dense and sparse. There are few distinct values, so
     /// adjacent runs are often equal. The values may be small or large.
-    fn arb_runs(granularity: u8) -> impl Strategy<Value = Vec<(u64, u32)>> {
+    pub(super) fn arb_runs(granularity: u8) -> impl Strategy<Value = Vec<(u64, u32)>> {
         let start = (any::<u64>(), 0..granularity).prop_map(move |(key, shift)| {
             // Clear some leading bits so that starts also cluster at the low end of the space.
             (key >> (64 - granularity) >> shift) << (64 - granularity)
@@ -548,9 +608,11 @@ mod tests {
                 prop_assert!(prefix_len <= granularity && is_uniform(&runs, key, prefix_len), "prefix too long or not uniform: {:#x}/{}", key, prefix_len);
                 prop_assert!(prefix_len == 0 || !is_uniform(&runs, key, prefix_len - 1), "not the shortest uniform prefix: {:#x}/{}", key, prefix_len);
             }
-            let mut writer = BinaryWriter::default();
-            map.encode(&mut writer);
-            let decoded = PrefixMap::decode(&mut BinaryReader(&writer.0)).unwrap();
+            let mut merged_runs = runs.clone();
+            merged_runs.dedup_by_key(|run| run.1);
+            prop_assert_eq!(map.runs().collect::<Vec<_>>(), merged_runs);
+            let bytes = collect_bytes(|sink| BinaryWriter::stream(sink, |writer| map.encode(writer)));
+            let decoded = PrefixMap::decode(&mut BinaryReader(&bytes)).unwrap();
             prop_assert!(decoded.prefixes().eq(map.prefixes()) && decoded.prefix_count() == map.prefix_count());
         }
 
