@@ -6,12 +6,13 @@ use std::fmt::Write;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use steerdns_config::read::FileSystem;
 use steerdns_core::authority::answer::respond::respond;
 use steerdns_core::authority::answer::worker::{QueryTime, ReplyAction, Transport, Worker};
+use steerdns_core::authority::plan::Plan;
 use steerdns_core::authority::plan::input::RrlConfig;
 use steerdns_core::authority::publisher::Publisher;
 use steerdns_core::authority::snapshot::Snapshot;
@@ -46,14 +47,20 @@ pub struct QueryCase {
     pub split_fleet: bool,
     /// Whether the zone is signed and the query sets the DO bit.
     pub signed: bool,
+    /// The exact number of addresses in the answer, for a case that uses [`BenchFixture::answer_sizes`].
+    pub address_count: Option<u8>,
 }
 
 const fn query_case(label: &'static str, qname: &'static str, qtype: u16, has_subnet: bool) -> QueryCase {
-    QueryCase { label, qname, qtype, has_subnet, split_fleet: false, signed: false }
+    QueryCase { label, qname, qtype, has_subnet, split_fleet: false, signed: false, address_count: None }
+}
+
+const fn sized_case(label: &'static str, qname: &'static str, address_count: u8) -> QueryCase {
+    QueryCase { address_count: Some(address_count), ..query_case(label, qname, 1, true) }
 }
 
 /// One query for each kind of response. All use EDNS, as resolvers do.
-pub const QUERY_CASES: [QueryCase; 13] = [
+pub const QUERY_CASES: [QueryCase; 18] = [
     query_case("static A", "ns1.live.example.com.", 1, false),
     query_case("static TXT", "live.example.com.", 16, false),
     query_case("wildcard A", "a.docs.live.example.com.", 1, false),
@@ -67,6 +74,11 @@ pub const QUERY_CASES: [QueryCase; 13] = [
     QueryCase { signed: true, ..query_case("signed, ECS", "play.live.example.com.", 1, true) },
     QueryCase { signed: true, ..query_case("signed static A", "ns1.live.example.com.", 1, false) },
     QueryCase { signed: true, ..query_case("signed NXDOMAIN", "nothing.live.example.com.", 1, false) },
+    sized_case("1 address, ECS", "size1.live.example.com.", 1),
+    sized_case("2 addresses, ECS", "size2.live.example.com.", 2),
+    sized_case("3 addresses, ECS", "size3.live.example.com.", 3),
+    sized_case("4 addresses, ECS", "size4.live.example.com.", 4),
+    sized_case("8 addresses, ECS", "size8.live.example.com.", 8),
 ];
 
 /// The vantage points of a fleet, to append to clusters.toml.
@@ -85,6 +97,7 @@ pub struct BenchFixture {
     pub networks: Vec<[u8; 3]>,
     /// When the snapshot was published.
     pub now: Instant,
+    answer_sizes: OnceLock<Snapshot>,
 }
 
 /// Loads the example configuration with `extra_names` more static names, and with a City database if one is
@@ -96,19 +109,31 @@ pub fn load_example(extra_names: usize, database: Option<&Path>) -> LoadedConfig
         }
         None => "listen = ['127.0.0.1:5300']\n".to_string(),
     };
-    let zone = example_zone_text(extra_names);
+    let clusters = [include_str!("../../zones/clusters.toml"), VANTAGES_TOML].concat();
+    let services = [include_str!("../../zones/live.example.com.toml"), "\n[dnssec]\nsign = true\n"].concat();
+    load_texts(&config, &clusters, &services, &example_zone_text(extra_names))
+}
+
+/// Loads two clusters of eight nodes, with a service for each case that has an address count.
+fn load_answer_sizes() -> LoadedConfig {
+    let mut clusters = "[check.edge]\nkind = 'tcp'\nport = 80\n".to_string();
+    for (key, place, network) in [("sin", "1.35, 103.82", "192.0.2"), ("fra", "50.11, 8.68", "203.0.113")] {
+        clusters += &format!("[cluster.{key}]\nplace = [{place}]\ncheck = 'edge'\n");
+        clusters.extend((1..=8).map(|node| format!("node.{key}-{node} = ['{network}.{node}']\n")));
+    }
+    let counts = QUERY_CASES.iter().filter_map(|case| case.address_count);
+    let services: Vec<String> =
+        counts.map(|count| format!("[service.size{count}]\nanswers = {count}\n")).collect();
+    load_texts("listen = ['127.0.0.1:5300']\n", &clusters, &services.concat(), &example_zone_text(0))
+}
+
+fn load_texts(config: &str, clusters: &str, services: &str, zone: &str) -> LoadedConfig {
     let read_file = |path: &Path| -> io::Result<Vec<u8>> {
         Ok(match path.file_name().and_then(|name| name.to_str()) {
-            Some("steerdns.toml") => config.clone().into(),
-            Some("clusters.toml") => {
-                [include_str!("../../zones/clusters.toml"), VANTAGES_TOML].concat().into()
-            }
-            Some("live.example.com.toml") => {
-                [include_str!("../../zones/live.example.com.toml"), "\n[dnssec]\nsign = true\n"]
-                    .concat()
-                    .into()
-            }
-            Some("live.example.com.zone") => zone.clone().into(),
+            Some("steerdns.toml") => config.into(),
+            Some("clusters.toml") => clusters.into(),
+            Some("live.example.com.toml") => services.into(),
+            Some("live.example.com.zone") => zone.into(),
             Some("rtt.csv") => include_str!("../../geoip/rtt.csv").into(),
             _ => std::fs::read(path)?,
         })
@@ -141,9 +166,7 @@ pub fn city_db_path() -> Option<PathBuf> {
 impl BenchFixture {
     /// Loads the example configuration, using the City database from the environment if there is one.
     pub fn new() -> BenchFixture {
-        let LoadedConfig { mut plan, geo_data: geography, .. } = load_example(0, city_db_path().as_deref());
-        // Include the cost of rate limiting, with a limit that is never reached.
-        plan.settings.rrl = Some(RrlConfig::new(u32::MAX, 2, 24, 56, vec![]));
+        let LoadedConfig { plan, geo_data: geography, .. } = load_example(0, city_db_path().as_deref());
         let locations = geography.build_location_table();
         let mut networks = Vec::with_capacity(NETWORK_COUNT);
         let mut state = 1_u64;
@@ -156,13 +179,24 @@ impl BenchFixture {
             }
         }
         let now = Instant::now();
-        let mut publisher = Publisher::new_simulated(Arc::new(plan), |_| false, now);
-        let snapshot = publisher.publish(now).0.expect("the first publish yields a snapshot");
+        let snapshot = publish_all_up(plan, now);
         let mut split_fleet = snapshot.clone();
         split_fleet.regional_pools = vec![split_fleet.pools.clone(); 2];
         let signed = Snapshot { signing: build_signing(&snapshot).into(), ..snapshot.clone() };
-        BenchFixture { snapshot, split_fleet, signed, networks, now }
+        BenchFixture { snapshot, split_fleet, signed, networks, now, answer_sizes: OnceLock::new() }
     }
+
+    /// Returns the snapshot in which every client of a service gets the same number of addresses.
+    pub fn answer_sizes(&self) -> &Snapshot {
+        self.answer_sizes.get_or_init(|| publish_all_up(load_answer_sizes().plan, self.now))
+    }
+}
+
+fn publish_all_up(mut plan: Plan, now: Instant) -> Snapshot {
+    // Include the cost of rate limiting, with a limit that is never reached.
+    plan.settings.rrl = Some(RrlConfig::new(u32::MAX, 2, 24, 56, vec![]));
+    let mut publisher = Publisher::new_simulated(Arc::new(plan), |_| false, now);
+    publisher.publish(now).0.expect("the first publish yields a snapshot")
 }
 
 /// Generates a key and builds the DNSSEC signing state for the example zone.
@@ -214,6 +248,7 @@ impl<'w> QueryRunner<'w> {
         let snapshot = match case {
             QueryCase { split_fleet: true, .. } => &fixture.split_fleet,
             QueryCase { signed: true, .. } => &fixture.signed,
+            QueryCase { address_count: Some(_), .. } => fixture.answer_sizes(),
             _ => &fixture.snapshot,
         };
         let mut runner = QueryRunner {
@@ -236,6 +271,11 @@ impl<'w> QueryRunner<'w> {
     /// Returns the snapshot that queries are answered from.
     pub fn snapshot(&self) -> &'w Snapshot {
         self.snapshot
+    }
+
+    /// Returns the number of records in the answer section of the last response.
+    pub fn answer_count(&self) -> u16 {
+        u16::from_be_bytes([self.buf[6], self.buf[7]])
     }
 
     /// Copies the query into the buffer, with the next client subnet if it has one.

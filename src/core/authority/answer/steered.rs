@@ -163,34 +163,12 @@ pub(super) fn write_address_records<const WIDTH: usize>(
     // Shift by one more after each pass over all slots. Otherwise a slot would always start with the same
     // address.
     let rotation = rotation.wrapping_add(rotation / u32::from(SLOTS)) as usize;
-    // With a constant length, the loop is unrolled and needs no division.
-    if let Ok(four) = <&[[u8; WIDTH]; 4]>::try_from(addresses) {
-        write_rotated_records(
-            &mut buf[offset..][..4 * (RECORD_HEADER_LEN + WIDTH)],
-            rr_header,
-            four,
-            rotation,
-        );
-    } else {
-        write_rotated_records(&mut buf[offset..end], rr_header, addresses, rotation);
-    }
-    Some((end, addresses.len() as u16))
-}
-
-/// Fills `records` with one record per address, starting with the address at index `rotation` and wrapping
-/// around.
-#[inline(always)]
-fn write_rotated_records<const WIDTH: usize>(
-    records: &mut [u8],
-    rr_header: [u8; RECORD_HEADER_LEN],
-    addresses: &[[u8; WIDTH]],
-    rotation: usize,
-) {
     let mut next = rotation.checked_rem(addresses.len()).unwrap_or(0);
-    for record in records.chunks_exact_mut(RECORD_HEADER_LEN + WIDTH) {
+    for record in buf[offset..end].chunks_exact_mut(RECORD_HEADER_LEN + WIDTH) {
         let (header_buf, rdata) = record.split_at_mut(RECORD_HEADER_LEN);
         header_buf.copy_from_slice(&rr_header);
         rdata.copy_from_slice(&addresses[next]);
         next = if next + 1 == addresses.len() { 0 } else { next + 1 };
     }
+    Some((end, addresses.len() as u16))
 }
