@@ -70,10 +70,13 @@ fn run_server(config: PathBuf, logs: &LogHandle, sockets: &Arc<SocketPool>) -> R
     // Install this before loading the configuration, which can take seconds. An early SIGHUP would otherwise
     // terminate the process.
     let mut hangup = signal(SignalKind::hangup()).map_err(signal_error)?;
-    let loader = make_loader(config.clone());
-    let server = match predecessor {
-        Some(predecessor) => predecessor.take_over(&config, &loader, sockets),
-        None => start_without_predecessor(&config, &loader, sockets),
+    let (loader, server) = match predecessor {
+        Some(predecessor) => {
+            let loader = make_loader(config.clone(), None);
+            let server = predecessor.take_over(&config, &loader, sockets);
+            (loader, server)
+        }
+        None => start_without_predecessor(&config, sockets),
     };
     let mut server = server.map_err(|error| error.to_string())?;
     let mut term = signal(SignalKind::terminate()).map_err(signal_error)?;
@@ -95,20 +98,21 @@ fn run_server(config: PathBuf, logs: &LogHandle, sockets: &Arc<SocketPool>) -> R
     result
 }
 
-/// Loads the configuration at `config` with `loader` and starts the server, outside a handover. `sockets`
-/// holds any sockets that systemd passed.
+/// Loads the configuration at `config` and starts the server, outside a handover. `sockets` holds any sockets
+/// that systemd passed. Also returns the loader for later loads.
 fn start_without_predecessor(
     config: &Path,
-    loader: &ConfigLoadFn,
     sockets: &Arc<SocketPool>,
-) -> Result<Server, StartError> {
+) -> (ConfigLoadFn, Result<Server, StartError>) {
     systemd::notify_starting();
-    let early_start = EarlyServeTimer::start(config.to_owned(), sockets);
-    let initial_config = load_initial_config(config, loader);
+    let (early_start, early_plans) = EarlyServeTimer::start(sockets);
+    let loader = make_loader(config.to_owned(), Some(early_plans));
+    let initial_config = load_initial_config(config, &loader);
     let early_server = early_start.finish();
-    initial_config
-        .and_then(|initial_config| start_with_early_server(early_server, initial_config, loader, sockets))
-        .inspect_err(|_| fd_store::remove_passed_sockets(sockets))
+    let server = initial_config
+        .and_then(|initial_config| start_with_early_server(early_server, initial_config, &loader, sockets))
+        .inspect_err(|_| fd_store::remove_passed_sockets(sockets));
+    (loader, server)
 }
 
 /// Announces that `server` is ready, and reloads it on each `hangup` signal until `stop` completes. Returns

@@ -1,4 +1,5 @@
-//! Uses a counting allocator to verify that answering a query does not allocate.
+//! Uses a counting allocator to verify that answering a query does not allocate, and that loading a zone
+//! allocates little.
 #![allow(unsafe_code, reason = "a counting allocator must implement the unsafe `GlobalAlloc` trait")]
 
 #[path = "../../benches/support/mod.rs"]
@@ -7,17 +8,31 @@ mod bench_support;
 use crate::support::packet_server;
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
+use std::path::Path;
+use std::sync::Arc;
 use std::time::Instant;
 
 use crate::support::dns_client::{TestQuery, test_now};
 use crate::support::sample_queries::{SAMPLE_QUERIES, sample_snapshot};
 use bench_support::{BenchFixture, QUERY_CASES, QueryRunner};
+use steerdns_config::read::FileSystem;
+use steerdns_config::server::ServerConfig;
 use steerdns_core::authority::answer::respond::respond;
 use steerdns_core::authority::answer::worker::{ReplyAction, Transport, Worker};
+use steerdns_core::authority::plan::Plan;
+use steerdns_io::load::ConfigLoader;
 
 thread_local! {
     /// The allocation count of this thread. It is per thread so that other tests do not affect it.
     static ALLOCATIONS: Cell<u64> = const { Cell::new(0) };
+    /// The bytes that this thread has allocated and not freed, and their maximum.
+    static HEAP_BYTES: Cell<(isize, isize)> = const { Cell::new((0, 0)) };
+}
+
+fn record_resize(old_size: usize, new_size: usize) {
+    let (live, peak) = HEAP_BYTES.get();
+    let live = live + new_size as isize - old_size as isize;
+    HEAP_BYTES.set((live, peak.max(live)));
 }
 
 /// Wraps the system allocator and counts allocations.
@@ -27,17 +42,20 @@ struct CountingAllocator;
 unsafe impl GlobalAlloc for CountingAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         ALLOCATIONS.set(ALLOCATIONS.get() + 1);
+        record_resize(0, layout.size());
         // SAFETY: the caller upholds the contract of `GlobalAlloc::alloc`, which is also that of `System`.
         unsafe { System.alloc(layout) }
     }
 
     unsafe fn realloc(&self, pointer: *mut u8, layout: Layout, size: usize) -> *mut u8 {
         ALLOCATIONS.set(ALLOCATIONS.get() + 1);
+        record_resize(layout.size(), size);
         // SAFETY: as above; `pointer` came from `System`.
         unsafe { System.realloc(pointer, layout, size) }
     }
 
     unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
+        record_resize(layout.size(), 0);
         // SAFETY: as above.
         unsafe { System.dealloc(pointer, layout) }
     }
@@ -88,6 +106,11 @@ fn benchmark_answers_including_steered_ones_allocate_nothing() {
         for _ in 0..1000 {
             client.prepare_query();
             answers += u32::from(matches!(client.answer_query(), ReplyAction::Send(..)));
+            assert!(
+                kind.address_count.is_none_or(|count| client.answer_count() == u16::from(count)),
+                "{}",
+                kind.label
+            );
         }
         assert_eq!((ALLOCATIONS.get() - before, answers), (0, 1000), "{}", kind.label);
     }
@@ -98,7 +121,7 @@ fn benchmark_answers_including_steered_ones_allocate_nothing() {
 fn answers_to_uncommon_queries_allocate_nothing() {
     let mut files = packet_server::default_config();
     files.append("steerdns.toml", "[rrl]\nrate = 1000\nslip = 2\nallow = []\n");
-    let path = std::path::Path::new("zones/live.example.com.toml");
+    let path = Path::new("zones/live.example.com.toml");
     let text =
         files.0[path].replacen("ttl = \"20s\"\n", "ttl = \"20s\"\nhttps = true\nsrv = [\"_rtmp._tcp\"]\n", 1);
     files.insert("zones/live.example.com.toml", &format!("expose = \"nodes\"\n{text}"));
@@ -175,4 +198,40 @@ fn an_allocation_is_counted() {
     let before = ALLOCATIONS.get();
     let vector = std::hint::black_box(vec![1]);
     assert_eq!(ALLOCATIONS.get() - before, vector.len() as u64);
+}
+
+/// Loads a zone with `count` names, each with one address. Returns the allocations and the peak heap
+/// bytes per name up to the point where the early server can answer.
+fn measure_zone_load(count: usize) -> (f64, f64) {
+    let mut zone = "$TTL 1h\n@ SOA ns1 ops 1 1h 15m 2w 5m\n@ NS ns1\nns1 A 192.0.2.53\n".to_string();
+    zone.extend((0..count).map(|number| format!("h{number:06} IN A 203.0.113.1\n")));
+    let read_file = |path: &Path| {
+        Ok(match path.file_name().unwrap().to_str().unwrap() {
+            "steerdns.toml" => "listen = ['127.0.0.1:5300']\n".into(),
+            "live.example.com.zone" => zone.clone().into(),
+            _ => return Err(std::io::ErrorKind::NotFound.into()),
+        })
+    };
+    let list_dir = |_: &Path| Ok(vec!["live.example.com.zone".to_string()]);
+    let file_system = FileSystem { read_file: &read_file, list_dir: &list_dir };
+    let early = Cell::new(None);
+    let record =
+        |_: &ServerConfig, plan: Plan| early.set(Some((ALLOCATIONS.get(), HEAP_BYTES.get().1, plan.zones)));
+    let loader = ConfigLoader::from_file_system(file_system, Path::new("steerdns.toml"));
+    ALLOCATIONS.set(0);
+    HEAP_BYTES.set((0, 0));
+    let loaded = ConfigLoader { on_early_plan: Some(&record), ..loader }.load().unwrap();
+    let (allocations, peak_bytes, early_zones) = early.take().unwrap();
+    assert!(Arc::ptr_eq(&early_zones, &loaded.plan.zones), "the zones were compiled twice");
+    assert_eq!(loaded.plan.zones.name_count(), count + 2);
+    (allocations as f64 / count as f64, peak_bytes as f64 / count as f64)
+}
+
+#[test]
+fn loading_a_large_zone_takes_little_more_than_the_compiled_zone() {
+    let (allocations, peak_bytes) = measure_zone_load(30_000);
+    assert!(
+        allocations <= 5.5 && peak_bytes <= 240.0,
+        "{allocations} allocations, {peak_bytes} bytes per name"
+    );
 }

@@ -10,7 +10,7 @@ use super::secondaries;
 use super::services::{RecordConflictIndex, find_child_zone};
 use crate::diagnostic::Diagnostic;
 use crate::zone_config::acme::RawChallenge;
-use steerdns_core::dns::wire::name::Name;
+use steerdns_core::dns::wire::name::{Name, name_and_ancestors};
 use steerdns_core::dns::wire::tsig::TsigKey;
 use steerdns_core::dns::zone::acme_challenge::ChallengeName;
 use steerdns_core::dns::zone::record::rtype;
@@ -79,28 +79,25 @@ fn resolve_zone_challenges(
 }
 
 /// Returns all names that exist in a zone through its records and services, including empty non-terminals.
-fn collect_existing_names(zone: &RawZone) -> HashSet<Name> {
+fn collect_existing_names(zone: &RawZone) -> HashSet<&[u8]> {
     let services = zone.steering.services.iter().map(|service| &service.owner.value);
-    let mut names = HashSet::new();
-    for owner in zone.records.iter().map(|record| &record.owner).chain(services) {
-        let mut next = Some(owner.clone());
-        while let Some(name) = next.filter(|name| name.is_within(&zone.origin) && !names.contains(name)) {
-            next = name.parent();
-            names.insert(name);
-        }
-    }
-    names
+    let owners = zone.records.iter().map(|record| &record.owner).chain(services);
+    let names = owners
+        .filter(|owner| owner.is_within(&zone.origin))
+        .flat_map(|owner| name_and_ancestors(owner.as_wire()));
+    names.filter(|name| name.len() >= zone.origin.as_wire().len()).collect()
 }
 
 /// Returns an error if the ACME challenge `raw` is for a name that only a wildcard answers, given the zone's
 /// `existing` names. The challenge record would make that name an empty non-terminal, which the wildcard no
 /// longer matches (RFC 4592 §2.2.2).
-fn check_wildcard_shadowing(raw: &RawChallenge, existing: &HashSet<Name>) -> Option<Diagnostic> {
+fn check_wildcard_shadowing(raw: &RawChallenge, existing: &HashSet<&[u8]>) -> Option<Diagnostic> {
     let domain = raw.owner.value.parent()?;
     let ancestors = std::iter::successors(Some(domain.clone()), Name::parent);
-    let closest = ancestors.into_iter().find(|name| existing.contains(name))?;
-    let wildcard =
-        closest.prepend_label(b"*").filter(|wildcard| closest != domain && existing.contains(wildcard))?;
+    let closest = ancestors.into_iter().find(|name| existing.contains(name.as_wire()))?;
+    let wildcard = closest
+        .prepend_label(b"*")
+        .filter(|wildcard| closest != domain && existing.contains(wildcard.as_wire()))?;
     let message = format!(
         "publishing an ACME challenge for `{domain}` would prevent the wildcard `{wildcard}` from \
          matching that name"

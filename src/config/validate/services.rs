@@ -14,6 +14,7 @@ use crate::zone_config::{RawAllDown, RawService};
 use crate::zonefile::rdata::type_mnemonic;
 use steerdns_core::dns::wire::name::Name;
 use steerdns_core::dns::zone::record::rtype;
+use steerdns_core::dns::zone::record_index::RrSetIndex;
 use steerdns_core::health::check::{HealthCheck, leaf_checks};
 use steerdns_core::steering::rules::PolicyId;
 use steerdns_core::steering::service::{AllDownAction, Ipv6Mode, Service};
@@ -245,7 +246,8 @@ pub(super) fn find_child_zone<'w>(
 
 /// An index of the zone file records that conflict with a steered name at or below their owner.
 pub(super) struct RecordConflictIndex<'z> {
-    rrsets: HashMap<(&'z Name, u16), &'z SourceSpan>,
+    rrsets: RrSetIndex<'z>,
+    record_spans: &'z [SourceSpan],
     delegations: HashMap<&'z Name, &'z SourceSpan>,
     dnames: HashMap<&'z Name, &'z SourceSpan>,
 }
@@ -253,17 +255,17 @@ pub(super) struct RecordConflictIndex<'z> {
 impl<'z> RecordConflictIndex<'z> {
     /// Indexes the span of the first record of each RRset, delegation and DNAME in `zone`.
     pub(super) fn new(zone: &'z RawZone) -> RecordConflictIndex<'z> {
-        let (mut rrsets, mut delegations, mut dnames) = (HashMap::new(), HashMap::new(), HashMap::new());
+        let (mut delegations, mut dnames) = (HashMap::new(), HashMap::new());
         for (record, span) in zone.records.iter().zip(&zone.record_spans) {
             let owner = &record.owner;
-            rrsets.entry((owner, record.rtype)).or_insert(span);
             match record.rtype {
                 rtype::NS if *owner != zone.origin => _ = delegations.entry(owner).or_insert(span),
                 rtype::DNAME => _ = dnames.entry(owner).or_insert(span),
                 _ => {}
             }
         }
-        RecordConflictIndex { rrsets, delegations, dnames }
+        let rrsets = RrSetIndex::new(&zone.records);
+        RecordConflictIndex { rrsets, record_spans: &zone.record_spans, delegations, dnames }
     }
 
     /// Returns an error if the zone file has a record of one of `types` at `owner`, or hides `owner` with a
@@ -278,7 +280,8 @@ impl<'z> RecordConflictIndex<'z> {
         origin: &Name,
     ) -> Option<Diagnostic> {
         let error = |message: String| Diagnostic::error(span.clone(), message);
-        let conflict = types.iter().find_map(|&rtype| Some((rtype, self.rrsets.get(&(owner, rtype))?)));
+        let conflict =
+            types.iter().find_map(|&rtype| Some((rtype, self.rrsets.find(owner.as_wire(), rtype)?)));
         if let Some((rtype, other)) = conflict {
             let message = format!(
                 "`{owner}` is {description}, but also has {} records in the zone file",
@@ -286,7 +289,7 @@ impl<'z> RecordConflictIndex<'z> {
             );
             return Some(
                 error(message)
-                    .with_related((*other).clone(), "conflicting record")
+                    .with_related(self.record_spans[other].clone(), "conflicting record")
                     .with_hint("remove either this definition or the records"),
             );
         }

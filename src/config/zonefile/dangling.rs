@@ -9,8 +9,9 @@ use crate::zonefile::file::ZoneFile;
 use crate::zonefile::lint_targets::{guess_intended_fqdn, lint_non_hostname_target, relative_part_as_fqdn};
 use crate::zonefile::rdata::{embedded_names, type_mnemonic};
 use crate::zonefile::reverse::is_reverse_name;
-use steerdns_core::dns::wire::name::Name;
+use steerdns_core::dns::wire::name::{Name, name_and_ancestors};
 use steerdns_core::dns::zone::record::{Record, rtype};
+use steerdns_core::dns::zone::record_index::OwnerIndex;
 
 /// The maximum number of notes per record type. The last note includes a count of the rest.
 const NOTES_PER_TYPE_MAX: usize = 10;
@@ -77,11 +78,11 @@ enum TargetLookup {
 }
 
 /// The records at one owner that affect a target lookup. `cname` and `dname` are record indices.
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct OwnerInfo {
     has_address: bool,
-    cname: Option<usize>,
-    dname: Option<usize>,
+    cname: Option<u32>,
+    dname: Option<u32>,
     has_ns: bool,
 }
 
@@ -89,9 +90,11 @@ struct OwnerInfo {
 struct TargetLinter<'a> {
     zone: &'a ZoneFile,
     is_steered: &'a dyn Fn(&Name) -> bool,
-    owners: HashMap<&'a [u8], OwnerInfo>,
-    /// All owners and their ancestors, because empty non-terminals exist too (RFC 4592 §2.2.2).
-    existing_names: HashSet<&'a [u8]>,
+    by_owner: OwnerIndex<'a>,
+    /// Indexed by the groups of `by_owner`.
+    owners: Vec<OwnerInfo>,
+    /// The ancestors of all owners, because empty non-terminals exist too (RFC 4592 §2.2.2).
+    ancestors: HashSet<&'a [u8]>,
 }
 
 impl<'a> TargetLinter<'a> {
@@ -99,10 +102,10 @@ impl<'a> TargetLinter<'a> {
     /// including empty non-terminals. `is_steered` returns whether a name is answered by GeoDNS steering and
     /// so needs no record.
     fn new(zone: &'a ZoneFile, is_steered: &'a dyn Fn(&Name) -> bool) -> TargetLinter<'a> {
-        let mut owners: HashMap<&[u8], OwnerInfo> = HashMap::with_capacity(zone.records.len());
-        let mut existing_names = HashSet::with_capacity(zone.records.len());
-        for (index, record) in zone.records.iter().enumerate() {
-            let info = owners.entry(record.owner.as_wire()).or_default();
+        let by_owner = OwnerIndex::new(&zone.records);
+        let (mut owners, mut ancestors) = (vec![OwnerInfo::default(); zone.records.len()], HashSet::new());
+        for (record, index) in zone.records.iter().zip(0u32..) {
+            let info = &mut owners[by_owner.group_of(index as usize)];
             match record.rtype {
                 rtype::A | rtype::AAAA => info.has_address = true,
                 rtype::CNAME => info.cname = Some(index),
@@ -110,12 +113,21 @@ impl<'a> TargetLinter<'a> {
                 rtype::NS => info.has_ns = true,
                 _ => {}
             }
-            let mut bytes = record.owner.as_wire();
-            while existing_names.insert(bytes) && bytes.len() > zone.origin.as_wire().len() {
-                bytes = &bytes[1 + usize::from(bytes[0])..];
+            for ancestor in name_and_ancestors(record.owner.as_wire()).skip(1) {
+                if ancestor.len() < zone.origin.as_wire().len() || !ancestors.insert(ancestor) {
+                    break;
+                }
             }
         }
-        TargetLinter { zone, is_steered, owners, existing_names }
+        TargetLinter { zone, is_steered, by_owner, owners, ancestors }
+    }
+
+    fn find_owner(&self, name: &[u8]) -> Option<&OwnerInfo> {
+        self.by_owner.find(name).map(|group| &self.owners[group])
+    }
+
+    fn has_name(&self, name: &[u8]) -> bool {
+        self.ancestors.contains(name) || self.by_owner.find(name).is_some()
     }
 
     /// Returns a warning if a CNAME `record` points to a nonexistent name, or an NS or MX record points to an
@@ -160,7 +172,7 @@ impl<'a> TargetLinter<'a> {
     /// and hide the typo.
     fn find_name_typo(&self, record: &Record, role: &str, name: &Name) -> Option<(String, String)> {
         let zone = &self.zone.origin;
-        if self.existing_names.contains(name.as_wire()) {
+        if self.has_name(name.as_wire()) {
             return None;
         }
         let non_hostname = lint_non_hostname_target(record, name, zone);
@@ -210,17 +222,17 @@ impl<'a> TargetLinter<'a> {
         let mut encloser = self.zone.origin.as_wire();
         for &start in starts.iter().rev() {
             let suffix = &bytes[start..];
-            if self.existing_names.contains(suffix) {
+            if self.has_name(suffix) {
                 encloser = suffix;
             }
-            let Some(info) = self.owners.get(suffix) else { continue };
+            let Some(info) = self.find_owner(suffix) else { continue };
             if info.has_ns && suffix.len() > origin_len {
                 return TargetLookup::Delegated {
-                    has_glue: self.owners.get(bytes).is_some_and(|info| info.has_address),
+                    has_glue: self.find_owner(bytes).is_some_and(|info| info.has_address),
                 };
             }
             if let Some(dname) = info.dname.filter(|_| start > 0) {
-                return TargetLookup::Alias(dname);
+                return TargetLookup::Alias(dname as usize);
             }
         }
         if (self.is_steered)(name) {
@@ -228,12 +240,11 @@ impl<'a> TargetLinter<'a> {
         }
         if encloser.len() == bytes.len() {
             return self
-                .owners
-                .get(bytes)
+                .find_owner(bytes)
                 .map_or(TargetLookup::Exists { has_address: false }, OwnerInfo::to_lookup_result);
         }
         let wildcard = [b"\x01*", encloser].concat();
-        self.owners.get(&*wildcard).map_or(TargetLookup::NotFound, OwnerInfo::to_lookup_result)
+        self.find_owner(&wildcard).map_or(TargetLookup::NotFound, OwnerInfo::to_lookup_result)
     }
 
     /// Warns about each CNAME loop once, at the record where the search entered it.
@@ -272,7 +283,7 @@ impl OwnerInfo {
     /// one, or else whether it has an A or AAAA record.
     fn to_lookup_result(&self) -> TargetLookup {
         match self.cname {
-            Some(cname) => TargetLookup::Alias(cname),
+            Some(cname) => TargetLookup::Alias(cname as usize),
             None => TargetLookup::Exists { has_address: self.has_address },
         }
     }

@@ -1,19 +1,18 @@
 //! Enforces the rules that apply to a zone's records as a whole, regardless of steering (RFC 1034, 2181,
 //! 6672).
 
-use std::borrow::Cow;
 use std::sync::Arc;
 
-use hashbrown::hash_map::Entry;
 use hashbrown::{HashMap, HashSet};
 
 use crate::diagnostic::{Diagnostic, SourceFile, SourceSpan};
 use crate::zonefile::diagnostics::{DiagnosticCollector, SharedCause};
 use crate::zonefile::file::ZoneFile;
 use crate::zonefile::rdata::type_mnemonic;
-use steerdns_core::dns::wire::name::{Name, wire_len};
+use steerdns_core::dns::wire::name::{Name, name_and_ancestors};
 use steerdns_core::dns::zone::precompiled::BODY_LEN_MAX;
 use steerdns_core::dns::zone::record::{Record, rtype};
+use steerdns_core::dns::zone::record_index::{OwnerIndex, RrSetIndex, find_duplicates};
 
 /// Removes duplicates, gives each RRset a single TTL, and reports and removes records that are invalid in any
 /// zone.
@@ -27,8 +26,9 @@ pub(super) fn check_zone_integrity(
 ) {
     let is_complete = !collector.has_errors();
     remove_duplicates(zone, collector);
-    check_rrset_sizes(zone, collector);
-    unify_rrset_ttls(zone, collector);
+    let rrsets = RrSetIndex::new(&zone.records).into_groups();
+    check_rrset_sizes(zone, &rrsets, collector);
+    unify_rrset_ttls(zone, &rrsets, collector);
     lint_cloudflare_ttls(zone, collector);
     let mut invalid = InvalidRecords { collector, indices: HashSet::new() };
     check_apex(zone, source, is_complete, &mut invalid);
@@ -68,37 +68,9 @@ struct OwnerRecords {
     other: Option<usize>,
 }
 
-/// Returns a record's RDATA for comparison, with the embedded names of the older types in lowercase
-/// (RFC 4034 §6.2).
-fn canonical_rdata(record: &Record) -> Cow<'_, [u8]> {
-    let name_offset = match record.rtype {
-        rtype::NS | rtype::CNAME | rtype::PTR | rtype::DNAME | rtype::SOA => 0,
-        rtype::MX => 2,
-        rtype::SRV => 6,
-        _ => return Cow::Borrowed(&record.rdata),
-    };
-    let mut rdata = record.rdata.to_vec();
-    let mut end = name_offset + rdata.get(name_offset..).and_then(wire_len).unwrap_or(0);
-    if record.rtype == rtype::SOA {
-        end += rdata.get(end..).and_then(wire_len).unwrap_or(0);
-    }
-    rdata[name_offset..end].make_ascii_lowercase();
-    Cow::Owned(rdata)
-}
-
 /// Removes duplicate records with a warning. The remaining record gets the lowest TTL.
 fn remove_duplicates(zone: &mut ZoneFile, collector: &mut DiagnosticCollector<'_>) {
-    let mut first: HashMap<(&Name, u16, Cow<'_, [u8]>), usize> = HashMap::with_capacity(zone.records.len());
-    let mut duplicates = Vec::new();
-    for (index, record) in zone.records.iter().enumerate() {
-        match first.entry((&record.owner, record.rtype, canonical_rdata(record))) {
-            Entry::Occupied(original) => duplicates.push((index, *original.get())),
-            Entry::Vacant(new) => {
-                new.insert(index);
-            }
-        }
-    }
-    drop(first);
+    let duplicates = find_duplicates(&zone.records);
     for &(index, original) in &duplicates {
         let record = &zone.records[index];
         let message = format!("duplicate {} record for `{}`", type_mnemonic(record.rtype), record.owner);
@@ -131,9 +103,9 @@ fn remove_indices<T>(items: &mut Vec<T>, indices: &HashSet<usize>) {
 const RECORD_OVERHEAD_BYTES: usize = 12;
 
 /// Reports RRsets that cannot fit in any message. One that is only slightly too large is reported later, when
-/// its answer is compiled.
-fn check_rrset_sizes(zone: &ZoneFile, collector: &mut DiagnosticCollector<'_>) {
-    let mut sizes: HashMap<(&Name, u16), (usize, usize)> = HashMap::new();
+/// its answer is compiled. `rrsets` has the index of the first record in each record's RRset.
+fn check_rrset_sizes(zone: &ZoneFile, rrsets: &[u32], collector: &mut DiagnosticCollector<'_>) {
+    let mut sizes = vec![0; zone.records.len()];
     for (index, record) in zone.records.iter().enumerate() {
         // A compressible name takes at least two bytes (RFC 1035 §4.1.4).
         let rdata_len = match record.rtype {
@@ -141,7 +113,8 @@ fn check_rrset_sizes(zone: &ZoneFile, collector: &mut DiagnosticCollector<'_>) {
             rtype::MX => 4,
             _ => record.rdata.len(),
         };
-        let (size, first) = sizes.entry((&record.owner, record.rtype)).or_insert((0, index));
+        let first = rrsets[index] as usize;
+        let size = &mut sizes[first];
         let before = std::mem::replace(size, *size + RECORD_OVERHEAD_BYTES + rdata_len);
         if before <= BODY_LEN_MAX && *size > BODY_LEN_MAX {
             let (type_name, owner) = (type_mnemonic(record.rtype), &record.owner);
@@ -150,31 +123,24 @@ fn check_rrset_sizes(zone: &ZoneFile, collector: &mut DiagnosticCollector<'_>) {
             );
             let diagnostic = Diagnostic::error(zone.spans[index].clone(), message)
                 .with_hint("split the records across several names");
-            collector
-                .report(diagnostic.with_related(zone.spans[*first].clone(), "first record defined here"));
+            collector.report(diagnostic.with_related(zone.spans[first].clone(), "first record defined here"));
         }
     }
 }
 
 /// Gives all records of an RRset its lowest TTL (RFC 2181 §5.2).
-fn unify_rrset_ttls(zone: &mut ZoneFile, collector: &mut DiagnosticCollector<'_>) {
-    let mut lowest: HashMap<(&Name, u16), (u32, usize)> = HashMap::new();
+fn unify_rrset_ttls(zone: &mut ZoneFile, rrsets: &[u32], collector: &mut DiagnosticCollector<'_>) {
+    let mut lowest: Vec<u32> = zone.records.iter().map(|record| record.ttl_secs).collect();
     let mut mismatches = Vec::new();
     for (index, record) in zone.records.iter().enumerate() {
-        let (ttl_secs, first) =
-            lowest.entry((&record.owner, record.rtype)).or_insert((record.ttl_secs, index));
-        if *ttl_secs != record.ttl_secs {
-            mismatches.push((index, *first));
-            *ttl_secs = record.ttl_secs.min(*ttl_secs);
+        let first = rrsets[index] as usize;
+        if lowest[first] != record.ttl_secs {
+            mismatches.push((index, first));
+            lowest[first] = lowest[first].min(record.ttl_secs);
         }
     }
-    if mismatches.is_empty() {
-        return;
-    }
-    let ttls: Vec<u32> = zone.records.iter().map(|record| lowest[&(&record.owner, record.rtype)].0).collect();
-    drop(lowest);
     for (index, first) in mismatches {
-        let (record, ttl_secs) = (&zone.records[index], ttls[index]);
+        let (record, ttl_secs) = (&zone.records[index], lowest[first]);
         if record.ttl_secs == zone.records[first].ttl_secs {
             continue;
         }
@@ -188,8 +154,8 @@ fn unify_rrset_ttls(zone: &mut ZoneFile, collector: &mut DiagnosticCollector<'_>
             .with_hint("use the same TTL for all records in an RRset");
         collector.report(diagnostic.with_related(zone.spans[first].clone(), "first record defined here"));
     }
-    for (record, ttl_secs) in zone.records.iter_mut().zip(ttls) {
-        record.ttl_secs = ttl_secs;
+    for (record, first) in zone.records.iter_mut().zip(rrsets) {
+        record.ttl_secs = lowest[*first as usize];
     }
 }
 
@@ -276,16 +242,26 @@ fn check_apex(
     }
 }
 
-/// Indexes the records by owner name in wire format, and reports CNAME and DNAME records that conflict with
-/// other records.
+/// Indexes the owners that restrict other records by their name in wire format, and reports CNAME and DNAME
+/// records that conflict with other records.
 fn index_and_check_owners<'a>(
     zone: &'a ZoneFile,
     invalid: &mut InvalidRecords<'_, '_>,
 ) -> HashMap<&'a [u8], OwnerRecords> {
-    let mut owners: HashMap<&[u8], OwnerRecords> = HashMap::with_capacity(zone.records.len());
+    let by_owner = OwnerIndex::new(&zone.records);
+    let mut owners: HashMap<&[u8], OwnerRecords> = HashMap::new();
+    for (index, record) in zone.records.iter().enumerate() {
+        let first = by_owner.group_of(index);
+        // A CNAME restricts nothing if it is its owner's only record.
+        let is_beside_cname =
+            index != first && [record.rtype, zone.records[first].rtype].contains(&rtype::CNAME);
+        if is_beside_cname || matches!(record.rtype, rtype::NS | rtype::DNAME) {
+            owners.entry(record.owner.as_wire()).or_default();
+        }
+    }
     for (index, record) in zone.records.iter().enumerate() {
         let name = &record.owner;
-        let owner = owners.entry(name.as_wire()).or_default();
+        let Some(owner) = owners.get_mut(name.as_wire()) else { continue };
         let mut reject = |message: String, other: usize, label: &str, hint: &str| {
             let diagnostic = Diagnostic::error(zone.spans[index].clone(), message).with_hint(hint);
             invalid.reject(index, diagnostic.with_related(zone.spans[other].clone(), label));
@@ -369,10 +345,12 @@ fn check_occluded_records(
     let hosts: HashSet<Name> =
         zone.records.iter().filter(is_ns).filter_map(|record| Name::from_wire(&record.rdata)).collect();
     for (index, record) in zone.records.iter().enumerate() {
-        let (name, subject) = (&record.owner, describe_record(record));
+        let (name, subject) = (&record.owner, || describe_record(record));
         let (mut cut, mut dname) = (None, None);
-        for (bytes, is_self) in name_and_ancestors(name, &zone.origin) {
+        let apex_len = zone.origin.as_wire().len();
+        for bytes in name_and_ancestors(name.as_wire()).take_while(|bytes| bytes.len() >= apex_len) {
             let Some(owner) = owners.get(bytes) else { continue };
+            let is_self = bytes == name.as_wire();
             if bytes != zone.origin.as_wire() {
                 cut = owner.ns.map(|ns| (ns, is_self)).or(cut);
             }
@@ -380,7 +358,7 @@ fn check_occluded_records(
         }
         if let Some(dname) = dname {
             let dname_owner = &zone.records[dname].owner;
-            let message = format!("{subject} for `{name}` is below the DNAME at `{dname_owner}`");
+            let message = format!("{} for `{name}` is below the DNAME at `{dname_owner}`", subject());
             let diagnostic = Diagnostic::error(zone.spans[index].clone(), message).with_hint(
                 "a DNAME redirects all names below it, so they cannot have records (RFC 6672 §2.4)",
             );
@@ -393,7 +371,7 @@ fn check_occluded_records(
             continue;
         }
         let child = &zone.records[ns].owner;
-        let message = format!("{subject} for `{name}` is never served because `{child}` is delegated");
+        let message = format!("{} for `{name}` is never served because `{child}` is delegated", subject());
         let diagnostic = Diagnostic::warning(zone.spans[index].clone(), message).advisory().with_hint(
             "move the record to the child zone; only NS, DS and glue records belong in the parent",
         );
@@ -404,17 +382,4 @@ fn check_occluded_records(
 /// Refers to a record by its type in a message, such as `MX record`.
 fn describe_record(record: &Record) -> String {
     format!("{} record", type_mnemonic(record.rtype))
-}
-
-/// Yields the wire format of `name` and of each ancestor up to `origin`, along with whether it is `name`
-/// itself.
-fn name_and_ancestors<'a>(name: &'a Name, origin: &Name) -> impl Iterator<Item = (&'a [u8], bool)> + use<'a> {
-    let (bytes, end) = (name.as_wire(), origin.as_wire().len());
-    let mut next_offset = Some(0);
-    std::iter::from_fn(move || {
-        let offset = next_offset?;
-        let rest = &bytes[offset..];
-        next_offset = (rest.len() > end).then(|| offset + 1 + usize::from(rest[0]));
-        Some((rest, offset == 0))
-    })
 }

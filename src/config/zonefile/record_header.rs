@@ -51,7 +51,7 @@ impl RawRecordHeader {
                     return Err(ZoneSyntaxError::new(token.range(), "record has more than one TTL"));
                 }
             } else if is_class_name(raw) {
-                if !matches!(raw.to_ascii_uppercase().as_str(), "IN" | "CLASS1") {
+                if !["IN", "CLASS1"].iter().any(|class| raw.eq_ignore_ascii_case(class)) {
                     return Err(ZoneSyntaxError::new(
                         token.range(),
                         format!("unsupported class `{}`", truncate_token(raw)),

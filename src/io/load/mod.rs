@@ -48,8 +48,10 @@ use steerdns_config::server::git::{CURRENT_LINK, GitConfig};
 use steerdns_config::tables::rtt;
 use steerdns_config::text::file_kind::FileKind;
 use steerdns_config::validate::ValidatedConfig;
-use steerdns_core::authority::plan::Plan;
-use steerdns_core::authority::plan::router::{build_maps, collect_map_specs};
+use steerdns_core::authority::plan::input::PlanInput;
+use steerdns_core::authority::plan::router::{MapSpec, build_maps, collect_map_specs};
+use steerdns_core::authority::plan::{Plan, UnmappedPlan};
+use steerdns_core::dns::zone::tree::RrsetTooLargeError;
 use steerdns_core::observability::alert::evaluate::DatabaseBuildDate;
 use steerdns_core::observability::alert::file_faults::FileFault;
 use steerdns_core::observability::alert::receiver::AlertingConfig;
@@ -164,6 +166,9 @@ pub struct ConfigLoader<'a> {
     pub assume_databases_unchanged: bool,
     /// Modifies the linked configuration before it is compiled.
     pub adjust: &'a dyn Fn(&mut ValidatedConfig),
+    /// Receives a plan like that of [`load_without_geo_data`] before the geolocation data is read. It shares
+    /// its compiled zones with the final plan.
+    pub on_early_plan: Option<&'a dyn Fn(&ServerConfig, Plan)>,
 }
 
 /// The result of a server's load, successful or not, and the files that it read.
@@ -203,6 +208,7 @@ impl<'a> ConfigLoader<'a> {
             map_cache: None,
             assume_databases_unchanged: false,
             adjust,
+            on_early_plan: None,
         }
     }
 
@@ -222,14 +228,21 @@ impl<'a> ConfigLoader<'a> {
         (self.adjust)(&mut validated);
         let ValidatedConfig { server, mut parts, expectations, alerts, eviction_hooks, spans, .. } =
             validated;
+        parts.previous_orders = cache.map(|cache| cache.node_orders()).unwrap_or_default();
+        let wanted = collect_map_specs(&parts);
+        let unmapped = compile_zones(&wanted, &mut parts);
+        if let (Some(on_early_plan), Ok(unmapped)) = (self.on_early_plan, &unmapped)
+            && let Some(plan) = without_geo_data(unmapped.clone(), &wanted, &parts)
+        {
+            on_early_plan(&server, plan);
+        }
+        let zones_time = linked_at.elapsed();
         let needs_locations = expectations.iter().any(|raw| raw.expectation.needs_geolocation());
         let mut geo_data = GeoData::new(&server.geoip);
         let cached_geofeeds = cache.map_or(vec![], |cache| cache.geofeeds());
         geo_data.read_geofeeds(&server.geoip, file_system, &cached_geofeeds, &mut diagnostics);
         parts.geofeed_prefixes =
             geo_data.geofeeds.iter().flat_map(|feed| &feed.special_prefixes).copied().collect();
-        parts.previous_orders = cache.map(|cache| cache.node_orders()).unwrap_or_default();
-        let wanted = collect_map_specs(&parts);
         let from_cache = cache.and_then(|cache| {
             let databases = cache.unchanged_databases(
                 &server.state,
@@ -292,7 +305,7 @@ impl<'a> ConfigLoader<'a> {
                 compile_start,
             )
         });
-        let plan = Plan::with_maps(maps, wanted, parts).map(Arc::new).map_err(|too_large| {
+        let plan = unmapped.map(|plan| Arc::new(plan.with_maps(maps))).map_err(|too_large| {
             diagnostics.push(Diagnostic::global_error(too_large.to_string()));
             std::mem::take(&mut diagnostics)
         })?;
@@ -314,8 +327,8 @@ impl<'a> ConfigLoader<'a> {
         let plan = Arc::into_inner(plan).expect("all snapshots should have released the plan");
         let timings = LoadTimings {
             reading: linked_at - started_at,
-            geo_data: compile_start - linked_at,
-            compiling: compile_start.elapsed(),
+            geo_data: compile_start - linked_at - zones_time,
+            compiling: zones_time + compile_start.elapsed(),
         };
         let build_times = databases.iter().map(CachedDatabaseInfo::build_info).collect();
         let shared_locations =
@@ -593,11 +606,24 @@ pub fn read_alert_config(config_path: &Path) -> Result<(AlertingConfig, ServerCo
 pub fn load_without_geo_data(config_path: &Path) -> Option<(ServerConfig, Plan)> {
     let (validated, diagnostics) = ConfigLoader::new(config_path).read_and_link();
     let validated = validated.filter(|_| !has_errors(&diagnostics))?;
-    let (ValidatedConfig { server, parts, .. }, everywhere) = (validated, PrefixMap::new_zeroed());
+    let ValidatedConfig { server, mut parts, .. } = validated;
     let wanted = collect_map_specs(&parts);
+    let unmapped = compile_zones(&wanted, &mut parts).ok()?;
+    Some((server, without_geo_data(unmapped, &wanted, &parts)?))
+}
+
+/// Compiles everything except the maps. Takes the zones out of `parts`, and leaves what the maps are built
+/// from.
+fn compile_zones(wanted: &[MapSpec], parts: &mut PlanInput) -> Result<UnmappedPlan, RrsetTooLargeError> {
+    let zones = std::mem::take(&mut parts.zones);
+    UnmappedPlan::new(wanted.to_vec(), PlanInput { zones, ..parts.clone() })
+}
+
+/// Completes a plan with maps that send all clients to the same cluster.
+fn without_geo_data(plan: UnmappedPlan, wanted: &[MapSpec], parts: &PlanInput) -> Option<Plan> {
+    let everywhere = PrefixMap::new_zeroed();
     let one_list = |_, spec: PolicyMapInput<'_>| {
         Some(PolicyMap::single_cluster(ClusterId(0), spec.policy.spread, &everywhere))
     };
-    let maps = build_maps(&wanted, &parts, 0, one_list)?;
-    Some((server, Plan::with_maps(maps, wanted, parts).ok()?))
+    Some(plan.with_maps(build_maps(wanted, parts, 0, one_list)?))
 }

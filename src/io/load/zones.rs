@@ -1,19 +1,20 @@
 //! Reads and links TOML files, master files and RTT tables, and warns about dangling names in zones.
 
 use std::cell::RefCell;
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::path::Path;
 use std::sync::Arc;
 
 use super::ConfigLoader;
 use super::parse_cache::ClustersParseCache;
-use steerdns_config::diagnostic::{Diagnostic, SourceFile};
+use steerdns_config::diagnostic::{Diagnostic, SourceFile, SourceSpan};
 use steerdns_config::read::{FileSystem, WorkingCopy, read_config_with_parsers};
 use steerdns_config::validate::ValidatedConfig;
 use steerdns_config::zonefile;
 use steerdns_config::zonefile::encoding;
 use steerdns_config::zonefile::{ZoneFile, lint_dangling_targets};
 use steerdns_core::dns::wire::name::Name;
+use steerdns_core::dns::zone::record::Record;
 
 impl ConfigLoader<'_> {
     /// Reads all TOML files, zone master files and round-trip time tables, and resolves the references
@@ -30,7 +31,7 @@ impl ConfigLoader<'_> {
         self,
         untracked_fs: FileSystem<'_>,
     ) -> (Option<ValidatedConfig>, Vec<Diagnostic>) {
-        let zones: RefCell<Vec<ZoneFile>> = RefCell::default();
+        let record_spans: RefCell<Vec<(Name, Vec<SourceSpan>)>> = RefCell::default();
         let read_zone = |source: &Arc<SourceFile>, origin: &Name, diagnostics: &mut Vec<Diagnostic>| {
             let mut include_diagnostics = Vec::new();
             let mut include = |path: &str, including_file: &str| {
@@ -38,9 +39,8 @@ impl ConfigLoader<'_> {
             };
             let file = zonefile::parse_zone_file(source, origin, &mut include, diagnostics);
             diagnostics.append(&mut include_diagnostics);
-            let (records, spans) = (file.records.clone(), file.spans.clone());
-            zones.borrow_mut().push(file);
-            (records, spans)
+            record_spans.borrow_mut().push((file.origin, file.spans.clone()));
+            (file.records, file.spans)
         };
         let empty_cache = ClustersParseCache::default();
         let parse_cache = self.map_cache.map_or(&empty_cache, |cache| &cache.clusters);
@@ -49,7 +49,7 @@ impl ConfigLoader<'_> {
         };
         let tree =
             self.working_copy.map_or(WorkingCopy::Active(self.find_active_copy), WorkingCopy::Directory);
-        let (validated, mut diagnostics) = read_config_with_parsers(
+        let (mut validated, mut diagnostics) = read_config_with_parsers(
             self.config_path,
             tree,
             self.file_system,
@@ -57,32 +57,49 @@ impl ConfigLoader<'_> {
             &parse_clusters,
             &read_zone,
         );
-        if let Some(validated) = &validated {
-            let owners = SynthesizedNames::new(validated);
-            for file in zones.borrow().iter() {
-                lint_dangling_targets(file, &|name| owners.covers_name(name), &mut diagnostics);
-            }
+        if let Some(validated) = &mut validated {
+            lint_zone_targets(validated, record_spans.take(), &mut diagnostics);
         }
         (validated, diagnostics)
     }
 }
 
+/// Warns about dangling names in the zone files, each given as its origin and the spans of its records.
+fn lint_zone_targets(
+    validated: &mut ValidatedConfig,
+    record_spans: Vec<(Name, Vec<SourceSpan>)>,
+    diagnostics: &mut Vec<Diagnostic>,
+) {
+    let owners = SynthesizedNames::new(validated);
+    let mut zones: HashMap<&Name, &mut Vec<Record>> =
+        validated.parts.zones.iter_mut().map(|zone| (&zone.origin, &mut zone.records)).collect();
+    for (origin, spans) in record_spans {
+        let Some(records) = zones.remove(&origin) else { continue };
+        // Borrow the file's records instead of copying them. Validation has appended those of `expose`.
+        let exposed = records.split_off(spans.len());
+        let file = ZoneFile { origin, records: std::mem::take(records), spans };
+        lint_dangling_targets(&file, &|name| owners.covers_name(name), diagnostics);
+        *records = file.records;
+        records.extend(exposed);
+    }
+}
+
 /// The names that are answered without master file records: services, ACME challenge names, and names of
 /// clusters and nodes.
-struct SynthesizedNames<'l> {
-    owners: HashSet<&'l Name>,
+struct SynthesizedNames {
+    owners: HashSet<Name>,
     /// The parents of wildcard services, and the apexes of dynamic zones.
     subtree_roots: HashSet<Name>,
 }
 
-impl<'l> SynthesizedNames<'l> {
+impl SynthesizedNames {
     /// Collects the names that the server may answer for without a zone file record: services, generated
     /// names such as ACME challenges, and the subtrees of their wildcards and of dynamic zones.
-    fn new(validated: &'l ValidatedConfig) -> SynthesizedNames<'l> {
+    fn new(validated: &ValidatedConfig) -> SynthesizedNames {
         let challenges = validated.parts.zones.iter().flat_map(|zone| &zone.challenges);
         let generated = challenges.map(|challenge| &challenge.owner).chain(&validated.exposed_names);
-        let owners: HashSet<&Name> =
-            validated.parts.services().map(|service| &service.owner).chain(generated).collect();
+        let owners: HashSet<Name> =
+            validated.parts.services().map(|service| &service.owner).chain(generated).cloned().collect();
         let wildcards = owners.iter().filter(|owner| owner.is_wildcard());
         let dynamic = validated
             .parts

@@ -1,8 +1,9 @@
 //! Loads the server's configuration and determines its git commit.
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::sync::mpsc::Sender;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use crate::alerts::unix_now;
@@ -12,7 +13,9 @@ use crate::start::ConfigLoadFn;
 use steerdns_config::diagnostic::{Diagnostic, Severity};
 use steerdns_config::read::parent_directory;
 use steerdns_config::server::ServerConfig;
+use steerdns_core::authority::plan::Plan;
 use steerdns_core::authority::plan::input::GitCommit;
+use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::observability::alert::file_faults::FileFault;
 use steerdns_io::git::command::GitLimits;
 use steerdns_io::git::worktree;
@@ -23,11 +26,20 @@ use steerdns_io::load::{ConfigLoader, TrackedLoad};
 /// Timeout for looking up the commit. It is short because a load waits for it.
 const COMMIT_LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Returns a function that loads the configuration from the steerdns.toml at `config_path`.
-pub fn make_loader(config_path: PathBuf) -> ConfigLoadFn {
-    let map_cache = Arc::<MapCache>::default();
+/// Returns a function that loads the configuration from the steerdns.toml at `config_path`. The first load of
+/// the active working copy sends `early_plans` a plan as soon as its zones are compiled.
+pub fn make_loader(config_path: PathBuf, early_plans: Option<Sender<(ServerConfig, Plan)>>) -> ConfigLoadFn {
+    let (map_cache, early_plans) = (Arc::<MapCache>::default(), Mutex::new(early_plans));
     Arc::new(move |tree| {
-        let mut load_result = load_with_geoip_fallback(&config_path, tree, &map_cache);
+        let early_plans = lock_ignore_poison(&early_plans).take_if(|_| tree.is_none());
+        let send_early_plan = early_plans
+            .map(|sender| move |config: &ServerConfig, plan: Plan| _ = sender.send((config.clone(), plan)));
+        let mut load_result = load_with_geoip_fallback(ConfigLoader {
+            working_copy: tree,
+            map_cache: Some(&map_cache),
+            on_early_plan: send_early_plan.as_ref().map(|send| send as &dyn Fn(&ServerConfig, Plan)),
+            ..ConfigLoader::new(&config_path)
+        });
         if let Ok(loaded) = &mut load_result.result {
             match find_config_commit(&loaded.server, &load_result.stamps) {
                 Ok(commit) => loaded.plan.settings.commit = commit,
@@ -45,13 +57,7 @@ pub fn make_loader(config_path: PathBuf) -> ConfigLoadFn {
 
 /// Loads the configuration. Falls back to the last good versions of unusable GeoIP files, so that a vendor's
 /// error does not block an operator's change.
-fn load_with_geoip_fallback(
-    config_path: &Path,
-    tree: Option<&Path>,
-    map_cache: &Arc<MapCache>,
-) -> TrackedLoad {
-    let load =
-        ConfigLoader { working_copy: tree, map_cache: Some(map_cache), ..ConfigLoader::new(config_path) };
+fn load_with_geoip_fallback(load: ConfigLoader<'_>) -> TrackedLoad {
     let load_result = load.load_consistent();
     let diagnostics =
         load_result.result.as_ref().map_or_else(|diagnostics| diagnostics, |loaded| &loaded.diagnostics);

@@ -7,7 +7,6 @@
 #![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::sync::{Arc, Mutex};
@@ -31,14 +30,12 @@ use steerdns_core::authority::snapshot::{Snapshot, SnapshotCell};
 use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::topology::membership::Memberships;
 use steerdns_io::admin::control;
-use steerdns_io::load::load_without_geo_data;
 use steerdns_net::deferred::{SlowPathJob, slow_path_channel};
 use steerdns_net::handler::HandlerContext;
 use steerdns_net::panics;
 use steerdns_net::socket_pool::SocketPool;
 
-/// A load that takes longer than this starts a [`EarlyServer`]. Most configurations load faster and do not
-/// need to be read twice.
+/// A load that takes longer than this starts a [`EarlyServer`]. Most configurations load faster.
 const EARLY_SERVE_DELAY: Duration = Duration::from_secs(1);
 /// Replaces [`EARLY_SERVE_DELAY`] if the inherited sockets can queue more queries than an [`EarlyServer`],
 /// which would read steered queries only to drop them. After this long, their senders have given up anyway.
@@ -184,14 +181,14 @@ pub struct EarlyServeTimer {
 
 impl EarlyServeTimer {
     /// Starts a timer that launches an [`EarlyServer`], which answers for static names, if the initial load
-    /// is slow. Call this when loading of the steerdns.toml at `config_path` begins. The server gets
+    /// is slow. Call this when that load begins, and give the returned sender to its loader. The server gets
     /// its sockets from `sockets`.
-    pub fn start(config_path: PathBuf, sockets: &Arc<SocketPool>) -> EarlyServeTimer {
-        let (loading_tx, load_done) = channel();
+    pub fn start(sockets: &Arc<SocketPool>) -> (EarlyServeTimer, Sender<(ServerConfig, Plan)>) {
+        let ((loading_tx, load_done), (plans_tx, plans)) = (channel(), channel());
         let early_server = Arc::new(Mutex::new(Ok(None)));
         let (slot, sockets) = (Arc::clone(&early_server), Arc::clone(sockets));
-        drop(spawn_named("front", move || serve_early_if_slow(config_path, &sockets, &load_done, &slot)));
-        EarlyServeTimer { loading_tx, early_server }
+        drop(spawn_named("front", move || serve_early_if_slow(&plans, &sockets, &load_done, &slot)));
+        (EarlyServeTimer { loading_tx, early_server }, plans_tx)
     }
 
     /// Stops the timer, and returns the server that it started to answer static names during a slow initial
@@ -207,7 +204,7 @@ impl EarlyServeTimer {
 /// long, starts a server that answers static names in the meantime and stores it in `slot`, unless `slot`
 /// holds `Err` because the load has since finished.
 fn serve_early_if_slow(
-    config_path: PathBuf,
+    plans: &Receiver<(ServerConfig, Plan)>,
     sockets: &Arc<SocketPool>,
     load_done: &Receiver<()>,
     slot: &Mutex<Result<Option<EarlyServer>, ()>>,
@@ -217,7 +214,7 @@ fn serve_early_if_slow(
     if load_done.recv_timeout(delay) != Err(RecvTimeoutError::Timeout) {
         return;
     }
-    let Some((config, plan)) = load_without_geo_data(&config_path) else { return };
+    let Ok((config, plan)) = plans.recv() else { return };
     let mut slot = lock_ignore_poison(slot);
     if slot.is_ok() {
         *slot = Ok(EarlyServer::try_start(config, plan, sockets));
@@ -229,14 +226,15 @@ mod tests {
     use std::fs;
     use std::net::UdpSocket;
     use std::os::unix::net::UnixListener;
-    use std::path::Path;
+    use std::path::PathBuf;
 
     use tempfile::TempDir;
 
     use super::*;
     use crate::config::initial_config::InitialConfig;
-    use crate::start::{ConfigLoadFn, start_with_early_server};
-    use steerdns_io::load::ConfigLoader;
+    use crate::config::load::make_loader;
+    use crate::start::start_with_early_server;
+    use steerdns_io::load::load_without_geo_data;
 
     const SERVER: &str = "listen = [\"127.0.0.1:0\"]\n";
     const ZONE: &str = "@ SOA ns1 ops 1 1h 15m 1w 5m\n@ NS ns1\nns1 A 192.0.2.53\n";
@@ -289,7 +287,10 @@ mod tests {
     fn static_names_are_served_during_load_and_the_sockets_are_reused() {
         let (_directory, config_path) = write_test_config();
         let sockets = Arc::default();
-        let timer = EarlyServeTimer::start(config_path.clone(), &sockets);
+        let (timer, early_plans) = EarlyServeTimer::start(&sockets);
+        let loader = make_loader(config_path, Some(early_plans));
+        // The load counts as running until the timer is finished.
+        let initial = InitialConfig::from_load(loader(None)).unwrap();
         let early_address = || {
             timer
                 .early_server
@@ -304,9 +305,6 @@ mod tests {
         assert_eq!(poll_until_some(|| query_last_byte(address, "ns1")), 53);
         assert_eq!(query_last_byte(address, "play"), None, "steered names must wait for the full load");
 
-        let loader: ConfigLoadFn =
-            Arc::new(move |_: Option<&Path>| ConfigLoader::new(&config_path).load_tracked());
-        let initial = InitialConfig::from_load(loader(None)).unwrap();
         let server = start_with_early_server(timer.finish(), initial, &loader, &sockets).unwrap();
         assert_eq!(server.addresses(), [address]);
         assert_eq!(poll_until_some(|| query_last_byte(address, "play")), 11);
@@ -324,7 +322,7 @@ mod tests {
 
     #[test]
     fn finished_load_starts_no_early_server() {
-        let timer = EarlyServeTimer::start("no/such/steerdns.toml".into(), &Arc::default());
+        let (timer, _early_plans) = EarlyServeTimer::start(&Arc::default());
         assert!(timer.finish().is_none());
     }
 }

@@ -29,11 +29,10 @@ use crate::dns::dnssec::signer::{DNSKEY_TTL_SECS, SigningState};
 use crate::dns::wire::name::Name;
 use crate::dns::wire::qname::QueryName;
 use crate::dns::zone::acme_challenge::{CHALLENGE_TTL_SECS, ChallengeName};
-use crate::dns::zone::compile::RrsetTooLargeError;
 use crate::dns::zone::denial::DenialMethod;
 use crate::dns::zone::lookup::CompiledZones;
 use crate::dns::zone::record::{negative_ttl_secs, rtype};
-use crate::dns::zone::tree::{BindingId, RouteId, SteeredKind, SteeredName, ZoneRecords};
+use crate::dns::zone::tree::{BindingId, RouteId, RrsetTooLargeError, SteeredKind, SteeredName, ZoneRecords};
 use crate::dns::zone::version::{ZoneVersion, read_soa_serial};
 use crate::health::check::HealthCheck;
 use crate::health::isolation_detector::IsolationConfig;
@@ -368,16 +367,27 @@ impl Plan {
         let map_specs = collect_map_specs(&input);
         let maps =
             build_maps(&map_specs, &input, 0, |_, map_input| Some(map_input.compile_shareable(locations)));
-        Plan::with_maps(maps.unwrap_or_default(), map_specs, input)
+        Ok(UnmappedPlan::new(map_specs, input)?.with_maps(maps.unwrap_or_default()))
+    }
+}
+
+/// A [`Plan`] without its maps, which is everything that does not depend on geolocation data.
+#[derive(Clone, Debug)]
+pub struct UnmappedPlan(Plan);
+
+impl UnmappedPlan {
+    /// Completes the plan with one map for each of the specs that it was compiled with.
+    pub fn with_maps(self, maps: Vec<Arc<RoutingMap>>) -> Plan {
+        let UnmappedPlan(mut plan) = self;
+        let is_balanced = plan.balance.is_some();
+        plan.groups =
+            build_service_groups(&plan.services, &mut plan.routes, &maps, &plan.inventory, is_balanced);
+        plan.maps = maps;
+        Plan { distinct_route_ids: plan.find_distinct_routes(), ..plan }
     }
 
-    /// Compiles the configuration `input` with prebuilt client-to-cluster maps. `maps` and `map_specs` must
-    /// be in the order that [`collect_map_specs`] returns.
-    pub fn with_maps(
-        maps: Vec<Arc<RoutingMap>>,
-        map_specs: Vec<MapSpec>,
-        input: PlanInput,
-    ) -> Result<Plan, RrsetTooLargeError> {
+    /// Compiles the configuration `input`, whose `map_specs` come from [`collect_map_specs`].
+    pub fn new(map_specs: Vec<MapSpec>, input: PlanInput) -> Result<UnmappedPlan, RrsetTooLargeError> {
         let PlanInput {
             zones,
             inventory,
@@ -474,10 +484,8 @@ impl Plan {
                 dynamic: dynamic_binding,
             });
         }
-        let ServiceCompiler { route_builder: router, services, mut routes, computed_answers: computed } =
-            layout;
+        let ServiceCompiler { route_builder: router, services, routes, computed_answers: computed } = layout;
         let kinds = router.pool_kinds;
-        let groups = build_service_groups(&services, &mut routes, &maps, &inventory, balance.is_some());
         let assignments: Vec<_> = inventory
             .clusters
             .iter()
@@ -513,15 +521,15 @@ impl Plan {
             policies,
             inventory,
             checks,
-            groups,
+            groups: Vec::new(),
             pool_kinds: kinds,
-            maps,
+            maps: Vec::new(),
             isolation: distrust,
             balance,
             settings,
             signing: Arc::default(),
         };
-        Ok(Plan { distinct_route_ids: plan.find_distinct_routes(), ..plan })
+        Ok(UnmappedPlan(plan))
     }
 }
 

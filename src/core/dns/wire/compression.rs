@@ -1,6 +1,9 @@
 //! Name compression (RFC 1035 §4.1.4): finds the suffixes of a name that are already in the message.
 
-use std::collections::HashMap;
+use std::hash::BuildHasher;
+use std::ops::Range;
+
+use hashbrown::{DefaultHashBuilder, HashTable};
 
 /// The highest offset that a compression pointer can hold: 14 bits.
 pub(crate) const POINTER_OFFSET_MAX: usize = 0x3fff;
@@ -8,7 +11,11 @@ pub(crate) const POINTER_OFFSET_MAX: usize = 0x3fff;
 /// Tracks the offsets of the name suffixes in a message, to compress later names.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct NameCompressor {
-    offsets: HashMap<Box<[u8]>, u16>,
+    /// The names seen so far, in lowercase unless the compressor is case-sensitive.
+    keys: Vec<u8>,
+    /// Each suffix as a range of `keys`, and its offset in the message.
+    offsets: HashTable<(Range<usize>, u16)>,
+    hasher: DefaultHashBuilder,
     /// Whether `a` and `A` differ, for messages that must preserve the case of names.
     is_case_sensitive: bool,
 }
@@ -19,17 +26,33 @@ impl NameCompressor {
         NameCompressor { is_case_sensitive: true, ..NameCompressor::default() }
     }
 
-    /// Returns the key under which the wire-format `name` is stored in the table of compression pointer
-    /// targets: the name in lowercase, or unchanged if the compressor is case-sensitive.
-    fn lookup_key(&self, name: &[u8]) -> Box<[u8]> {
-        if self.is_case_sensitive { name.into() } else { name.to_ascii_lowercase().into() }
+    /// Appends `name` to `keys`, and returns where it starts.
+    fn push_key(&mut self, name: &[u8]) -> usize {
+        let start = self.keys.len();
+        self.keys.extend_from_slice(name);
+        if !self.is_case_sensitive {
+            self.keys[start..].make_ascii_lowercase();
+        }
+        start
+    }
+
+    /// Records that the suffix from `start` to the end of `keys` is at `offset` in the message.
+    fn insert_suffix(&mut self, start: usize, offset: usize) {
+        let NameCompressor { keys, offsets, hasher, .. } = self;
+        let suffix = &keys[start..];
+        let entry = offsets.entry(
+            hasher.hash_one(suffix),
+            |(key, _)| keys[key.clone()] == *suffix,
+            |(key, _)| hasher.hash_one(&keys[key.clone()]),
+        );
+        entry.insert((start..keys.len(), offset as u16));
     }
 
     /// Records that the wire-format `name`, and so each of its suffixes, appears uncompressed at `offset`.
     pub(crate) fn register_name(&mut self, name: &[u8], offset: usize) {
-        let mut label = 0;
+        let (key, mut label) = (self.push_key(name), 0);
         while name[label] != 0 {
-            self.offsets.insert(self.lookup_key(&name[label..]), (offset + label) as u16);
+            self.insert_suffix(key + label, offset + label);
             label += 1 + usize::from(name[label]);
         }
     }
@@ -37,7 +60,8 @@ impl NameCompressor {
     /// Returns the offset of a wire-format name in the message. `name` must be lowercase unless the
     /// compressor is case-sensitive.
     pub(crate) fn find_offset(&self, name: &[u8]) -> Option<u16> {
-        self.offsets.get(name).copied()
+        let found = self.offsets.find(self.hasher.hash_one(name), |(key, _)| self.keys[key.clone()] == *name);
+        found.map(|(_, offset)| *offset)
     }
 
     /// Appends a compressed name to `body`, which starts at `body_offset` in the message. Returns the
@@ -50,17 +74,17 @@ impl NameCompressor {
         body_offset: usize,
         max_offset: usize,
     ) -> Option<usize> {
-        let key = self.lookup_key(name);
+        let key = self.push_key(name);
         let mut pos = 0;
         while name[pos] != 0 {
-            if let Some(offset) = self.find_offset(&key[pos..]) {
+            if let Some(offset) = self.find_offset(&self.keys[key + pos..]) {
                 let pointer = body.len();
                 body.extend((0xc000 | offset).to_be_bytes());
                 return Some(pointer);
             }
             let offset = body_offset + body.len();
             if offset <= max_offset {
-                self.offsets.insert(key[pos..].into(), offset as u16);
+                self.insert_suffix(key + pos, offset);
             }
             let next = pos + 1 + usize::from(name[pos]);
             body.extend(&name[pos..next]);
@@ -73,6 +97,7 @@ impl NameCompressor {
     /// Discards all names remembered as compression pointer targets, so that the compressor can be reused for
     /// the next DNS message.
     pub(crate) fn clear(&mut self) {
+        self.keys.clear();
         self.offsets.clear();
     }
 }

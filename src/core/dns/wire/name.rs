@@ -53,8 +53,11 @@ impl Name {
     /// Parses a name in presentation format. `origin` is appended to a relative name; `@` is the origin
     /// itself.
     pub fn parse(text: &str, origin: Option<&Name>) -> Result<Name, NameError> {
-        let mut bytes = Vec::with_capacity(text.len() + 2);
-        encode_name(text.as_bytes(), origin.map(Name::as_wire), &mut bytes)?;
+        let origin = origin.map(Name::as_wire);
+        // The exact length of a name without escapes.
+        let origin_len = origin.filter(|_| !text.ends_with('.')).map_or(0, <[u8]>::len);
+        let mut bytes = Vec::with_capacity(text.len() + 1 + origin_len);
+        encode_name(text.as_bytes(), origin, &mut bytes)?;
         bytes.make_ascii_lowercase();
         Ok(Name(bytes.into()))
     }
@@ -118,7 +121,7 @@ impl Name {
 
     /// Returns whether the first label is `*` (RFC 4592 §2.1.1).
     pub fn is_wildcard(&self) -> bool {
-        self.0.starts_with(b"\x01*")
+        is_wildcard(&self.0)
     }
 
     /// Returns the name with `label` prepended, or `None` if the label is empty or too long, or the result is
@@ -164,6 +167,16 @@ pub fn decompress_name(message: &[u8], offset: &mut usize) -> Option<Vec<u8>> {
     bytes.push(0);
     *offset = end.unwrap_or(pos + 1);
     Some(bytes)
+}
+
+/// Iterates over the valid wire-format `name` and its ancestors, ending with the root.
+pub fn name_and_ancestors(name: &[u8]) -> impl Iterator<Item = &[u8]> {
+    std::iter::successors(Some(name), |name| (name[0] > 0).then(|| &name[1 + usize::from(name[0])..]))
+}
+
+/// Returns whether the first label of the wire-format `name` is `*`.
+pub(crate) fn is_wildcard(name: &[u8]) -> bool {
+    name.starts_with(b"\x01*")
 }
 
 /// Returns the length of the uncompressed name at the start of `wire`, or `None` if it is invalid.

@@ -9,20 +9,20 @@ pub const CNAME_CHAIN_MAX: usize = 8;
 
 /// One CNAME in a chain.
 #[derive(Debug)]
-pub(crate) struct CnameLink {
+pub(crate) struct CnameLink<'t> {
     /// The CNAME's owner.
     pub owner: Name,
     /// The TTL, in seconds.
     pub ttl_secs: u32,
     /// The CNAME's RDATA.
-    pub rdata: Box<[u8]>,
+    pub rdata: &'t [u8],
 }
 
 /// Where a CNAME chain ends.
 #[derive(Debug)]
 pub(crate) enum ChainEnd<'t> {
     /// The last target, whose name is given, is this node or matches it as a wildcard.
-    Node(&'t TreeNode, Name),
+    Node(TreeNode<'t>, Name),
     /// The last target does not exist in the zone with this index.
     NxDomain(u32),
     /// The last target, whose name is given, is at or below the delegation at this node.
@@ -37,21 +37,24 @@ pub(crate) enum ChainEnd<'t> {
 
 /// Follows up to [`CNAME_CHAIN_MAX`] CNAMEs from `node`, visiting each name once. Returns the chain and where
 /// it ends.
-pub(crate) fn follow_cnames<'t>(tree: &'t NameTree, node: &'t TreeNode) -> (Vec<CnameLink>, ChainEnd<'t>) {
-    let mut links: Vec<CnameLink> = Vec::new();
-    let mut owner = node.name.clone();
+pub(crate) fn follow_cnames<'t>(
+    tree: &'t NameTree,
+    node: TreeNode<'t>,
+) -> (Vec<CnameLink<'t>>, ChainEnd<'t>) {
+    let mut links: Vec<CnameLink<'t>> = Vec::new();
+    let mut owner = Name::from_wire(node.name).expect("the names in the tree are valid");
     let mut current = node;
     loop {
         let (Some(set), Some(target)) = (current.rrset(rtype::CNAME), current.cname_target()) else {
             return (links, ChainEnd::Node(current, owner));
         };
-        links.push(CnameLink { owner, ttl_secs: set.ttl_secs, rdata: set.rdatas[0].clone() });
+        links.push(CnameLink { owner, ttl_secs: set.ttl_secs, rdata: set.first_rdata() });
         let looped = links.iter().any(|link| link.owner == target);
         if looped || links.len() == CNAME_CHAIN_MAX {
             return (links, ChainEnd::Unresolved);
         }
-        current = match tree.resolve_name(&target) {
-            TreeMatch::Node(next) => &tree.nodes[next as usize],
+        current = match tree.resolve_name(target.as_wire()) {
+            TreeMatch::Node(next) => tree.node(next),
             TreeMatch::Delegation(cut) => return (links, ChainEnd::Delegation(cut, target)),
             TreeMatch::NxDomain(zone) => return (links, ChainEnd::NxDomain(zone)),
             TreeMatch::Dname(dname) => return (links, ChainEnd::Dname(dname, target)),
@@ -59,7 +62,7 @@ pub(crate) fn follow_cnames<'t>(tree: &'t NameTree, node: &'t TreeNode) -> (Vec<
         };
         // The target matches the wildcard at which the chain started. A query for the target itself would
         // loop, so the chain ends here.
-        if std::ptr::eq(current, node) {
+        if current.id == node.id {
             return (links, ChainEnd::Unresolved);
         }
         owner = target;

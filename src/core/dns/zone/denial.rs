@@ -13,7 +13,8 @@ use super::compile::DYNAMIC_TTL_S_MAX;
 use super::nsec::{self, NsecChain};
 use super::nsec3::{self, Nsec3Chain};
 use super::record::{Record, rtype};
-use super::tree::{NameOcclusion, NameTree, RrSet, TreeNode};
+use super::rrset_store::RrSet;
+use super::tree::{NameOcclusion, NameTree, TreeNode};
 use crate::dns::wire::name::Name;
 
 /// The record type with which a signed zone proves that a name or type does not exist.
@@ -141,9 +142,16 @@ enum ChainKind {
 
 /// A name in a zone's chain, with its types and, for a delegation, its DS records.
 pub(super) struct ChainName<'t> {
-    pub(super) name: &'t Name,
+    pub(super) name: &'t [u8],
     pub(super) types: BTreeSet<u16>,
-    pub(super) ds: Option<&'t RrSet>,
+    pub(super) ds: Option<RrSet<'t>>,
+}
+
+/// The DS records of a delegation.
+#[derive(Debug)]
+pub(crate) struct DsRrSet {
+    pub ttl_secs: u32,
+    pub rdatas: Vec<Box<[u8]>>,
 }
 
 /// The type bitmap of each record in a chain, and the DS records of delegations.
@@ -151,15 +159,16 @@ pub(super) struct ChainName<'t> {
 pub(super) struct TypeBitmaps {
     bitmaps: Vec<u8>,
     ends: Vec<u32>,
-    ds: HashMap<u32, RrSet>,
+    ds: HashMap<u32, DsRrSet>,
 }
 
 impl TypeBitmaps {
     /// Appends the type bitmap for the next name of an NSEC or NSEC3 chain that is being built, and that
     /// name's DS RRset if it has one.
-    pub(super) fn push(&mut self, types: BTreeSet<u16>, ds: Option<&RrSet>) {
+    pub(super) fn push(&mut self, types: BTreeSet<u16>, ds: Option<RrSet<'_>>) {
         if let Some(set) = ds {
-            self.ds.insert(self.ends.len() as u32, set.clone());
+            let rdatas = set.rdatas().map(Box::from).collect();
+            self.ds.insert(self.ends.len() as u32, DsRrSet { ttl_secs: set.ttl_secs, rdatas });
         }
         self.bitmaps.extend(encode_bitmap(types));
         self.ends.push(self.bitmaps.len() as u32);
@@ -182,9 +191,9 @@ impl DenialChain {
         members: &[u32],
     ) -> DenialChain {
         let zone = &tree.zones[zone_index as usize];
-        let nodes = || members.iter().map(|id| (&tree.nodes[*id as usize], *id));
-        let names = nodes().filter_map(|(node, id)| match node.zone == zone_index {
-            true => chain_name_for_node(tree, node, id, method),
+        let nodes = || members.iter().map(|id| tree.node(*id));
+        let names = nodes().filter_map(|node| match node.zone == zone_index {
+            true => chain_name_for_node(tree, node, method),
             false => chain_name_for_child_zone(tree, node, zone_index, method),
         });
         let names: Vec<ChainName<'_>> = names.collect();
@@ -192,12 +201,12 @@ impl DenialChain {
             DenialMethod::Nsec => ChainKind::Nsec(NsecChain::new(names)),
             DenialMethod::Nsec3 => ChainKind::Nsec3(Nsec3Chain::new(zone.origin.clone(), names)),
         };
-        let own_ttls = nodes().filter(|(node, _)| node.zone == zone_index).flat_map(|(node, _)| {
-            let steered = node.steered.as_ref().map(|steered| steered.ttl_secs);
+        let own_ttls = nodes().filter(|node| node.zone == zone_index).flat_map(|node| {
+            let steered = node.steered.map(|steered| steered.ttl_secs);
             node.rrsets.iter().map(|set| set.ttl_secs).chain(steered)
         });
         // The DS records of child zones that we also serve belong to the parent zone.
-        let ds_ttls = nodes().filter_map(|(node, _)| match &node.parent_ds {
+        let ds_ttls = nodes().filter_map(|node| match &node.parent_ds {
             Some((parent, Some(ds))) if *parent == zone_index => Some(ds.ttl_secs),
             _ => None,
         });
@@ -266,7 +275,7 @@ impl DenialChain {
 
     /// Returns the DS RRset at the name of the NSEC or NSEC3 record `id`, or `None` unless that name is a
     /// delegation with DS records.
-    pub(crate) fn ds_rrset(&self, NsecId(id): NsecId) -> Option<&RrSet> {
+    pub(crate) fn ds_rrset(&self, NsecId(id): NsecId) -> Option<&DsRrSet> {
         self.type_bitmaps().ds.get(&id)
     }
 
@@ -330,29 +339,28 @@ impl DenialChain {
 /// the apexes of child zones that we also serve.
 pub(super) fn chain_members_by_zone(tree: &NameTree) -> Vec<Vec<u32>> {
     let mut members = vec![Vec::new(); tree.zones.len()];
-    for (node, id) in tree.nodes.iter().zip(0u32..) {
-        members[node.zone as usize].push(id);
+    for node in tree.nodes() {
+        members[node.zone as usize].push(node.id);
         if let Some((parent, _)) = &node.parent_ds {
-            members[*parent as usize].push(id);
+            members[*parent as usize].push(node.id);
         }
     }
     members
 }
 
-/// Returns the name and types that represent `node`, one of the zone's own names with tree index `id`, in the
+/// Returns the name and types that represent `node`, one of the zone's own names, in the
 /// NSEC or NSEC3 chain. Returns `None` if a delegation or DNAME occludes it, or for an empty non-terminal
 /// with NSEC.
 fn chain_name_for_node<'t>(
     tree: &'t NameTree,
-    node: &'t TreeNode,
-    id: u32,
+    node: TreeNode<'t>,
     method: DenialMethod,
 ) -> Option<ChainName<'t>> {
     if node.occlusion != NameOcclusion::None || node.is_empty() && method == DenialMethod::Nsec {
         return None;
     }
-    if tree.is_delegation(id) {
-        return Some(chain_name_for_delegation(&node.name, node.rrset(rtype::DS), method));
+    if tree.is_delegation(node) {
+        return Some(chain_name_for_delegation(node.name, node.rrset(rtype::DS), method));
     }
     let is_own = |rtype: &u16| *rtype != rtype::DS || node.parent_ds.is_none();
     let mut types: BTreeSet<u16> = node.rrsets.iter().map(|set| set.rtype).filter(is_own).collect();
@@ -361,7 +369,7 @@ fn chain_name_for_node<'t>(
         Some(steered) => types.extend(steered.types.iter().map(|(rtype, _)| *rtype)),
         None => {}
     }
-    Some(ChainName { name: &node.name, types: add_dnssec_types(types, method), ds: None })
+    Some(ChainName { name: node.name, types: add_dnssec_types(types, method), ds: None })
 }
 
 /// Adds RRSIG and NSEC, where they apply, to the data types at a name in a signed zone.
@@ -377,20 +385,20 @@ fn add_dnssec_types(mut types: BTreeSet<u16>, method: DenialMethod) -> BTreeSet<
 /// zone that we also serve. Returns `None` if `zone` is not its parent, or if the delegation is occluded.
 fn chain_name_for_child_zone<'t>(
     tree: &NameTree,
-    node: &'t TreeNode,
+    node: TreeNode<'t>,
     zone: u32,
     method: DenialMethod,
 ) -> Option<ChainName<'t>> {
-    let (parent, ds) = node.parent_ds.as_ref()?;
-    (*parent == zone && tree.find_occlusion_above(&node.name).is_none())
-        .then(|| chain_name_for_delegation(&node.name, ds.as_ref(), method))
+    let (parent, ds) = node.parent_ds?;
+    (parent == zone && tree.find_occlusion_above(node.name).is_none())
+        .then(|| chain_name_for_delegation(node.name, ds, method))
 }
 
 /// Builds the entry for the delegation at `name` in an NSEC or NSEC3 chain. Its types are NS, DS if `ds` is
 /// present, and the DNSSEC types that `method` adds.
 fn chain_name_for_delegation<'t>(
-    name: &'t Name,
-    ds: Option<&'t RrSet>,
+    name: &'t [u8],
+    ds: Option<RrSet<'t>>,
     method: DenialMethod,
 ) -> ChainName<'t> {
     let mut types = BTreeSet::from([rtype::NS]);

@@ -5,7 +5,7 @@ use std::iter;
 
 use super::denial::DenialChain;
 use super::precompiled::{OwnerPointer, ResponseTemplate, TemplateId, TemplateStore};
-use super::tree::{BindingId, RouteId, SteeredKind};
+use super::tree::{BindingId, NameList, RouteId, SteeredKind};
 use crate::dns::wire::qname::QueryName;
 use crate::dns::zone::record::rtype;
 
@@ -179,24 +179,21 @@ pub struct CompiledZones {
 }
 
 impl CompiledZones {
-    /// Builds the hash table that finds each name of the compiled zones at query time.
-    pub(super) fn build_index(mut zones: CompiledZones) -> CompiledZones {
-        let size = (zones.nodes.len() * 2).next_power_of_two().max(2);
+    /// Builds the hash table that finds each of the nodes' `names` at query time.
+    pub(super) fn build_index(mut self, names: &NameList) -> CompiledZones {
+        let size = (self.nodes.len() * 2).next_power_of_two().max(2);
         let mut slots = vec![HashSlot { tag: 0, node: EMPTY_SLOT }; size].into_boxed_slice();
-        for (node, id) in zones.nodes.iter().zip(0u32..).filter(|(node, _)| node.name_len > 0) {
-            let words =
-                &zones.name_words[node.name_offset as usize..][..usize::from(node.name_len).div_ceil(8)];
-            let bytes: Vec<u8> = words.iter().flat_map(|word| word.to_le_bytes()).collect();
-            let hash = QueryName::from_wire(&bytes[..usize::from(node.name_len)]).hash();
+        for (name, id) in names.iter().zip(0u32..) {
+            let hash = QueryName::from_wire(name).hash();
             let mut index = hash as usize & (size - 1);
             while slots[index].node != EMPTY_SLOT {
                 index = (index + 1) & (size - 1);
             }
             slots[index] = HashSlot { tag: (hash >> 32) as u32, node: id };
         }
-        zones.slots = slots;
-        zones.templates.shrink_to_fit();
-        zones
+        self.slots = slots;
+        self.templates.shrink_to_fit();
+        self
     }
 
     /// Creates a lookup table that holds the precompiled responses `templates` but no names yet.

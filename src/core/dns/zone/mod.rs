@@ -9,6 +9,8 @@ mod nsec;
 mod nsec3;
 pub mod precompiled;
 pub mod record;
+pub mod record_index;
+mod rrset_store;
 pub(crate) mod transfer_data;
 pub(crate) mod transfer_status;
 pub mod tree;

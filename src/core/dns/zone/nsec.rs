@@ -97,8 +97,7 @@ pub(super) struct NsecChain {
 impl NsecChain {
     /// Builds the chain by sorting `names` into canonical order (RFC 4034 §6.1).
     pub(super) fn new(names: Vec<ChainName<'_>>) -> NsecChain {
-        let keys =
-            names.iter().map(|entry| CanonicalKey::from_wire(entry.name.as_wire()).as_bytes().to_vec());
+        let keys = names.iter().map(|entry| CanonicalKey::from_wire(entry.name).as_bytes().to_vec());
         let keys: Vec<Vec<u8>> = keys.collect();
         let mut names: Vec<_> = keys.into_iter().zip(names).collect();
         names.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));

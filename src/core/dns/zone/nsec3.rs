@@ -64,8 +64,7 @@ pub(super) struct Nsec3Chain {
 impl Nsec3Chain {
     /// Builds the chain of the zone `origin` by hashing `names` and sorting them by hash.
     pub(super) fn new(origin: Name, names: Vec<ChainName<'_>>) -> Nsec3Chain {
-        let mut names: Vec<_> =
-            names.into_iter().map(|entry| (hash_name(entry.name.as_wire()), entry)).collect();
+        let mut names: Vec<_> = names.into_iter().map(|entry| (hash_name(entry.name), entry)).collect();
         names.sort_unstable_by_key(|(hash, _)| *hash);
         let mut chain =
             Nsec3Chain { origin, hashes: Vec::with_capacity(names.len()), bitmaps: TypeBitmaps::default() };

@@ -7,8 +7,9 @@
 //! [`TemplateStore::fixups`] lists the pointers to adjust. Only the pointer to the full query name (`C0 0C`)
 //! stays fixed.
 
+use std::num::TryFromIntError;
+
 use crate::dns::wire::compression::{NameCompressor, compressible_name_layout};
-use crate::dns::wire::name::Name;
 use crate::dns::wire::query::HEADER_LEN;
 use crate::dns::wire::response::ResponseHeader;
 
@@ -74,6 +75,11 @@ pub struct TemplateStore {
 }
 
 impl TemplateStore {
+    /// Creates a store with room for `count` templates.
+    pub(crate) fn with_capacity(count: usize) -> TemplateStore {
+        TemplateStore { templates: Vec::with_capacity(count), ..TemplateStore::default() }
+    }
+
     /// Returns the precompiled wire-format response with this ID.
     #[inline]
     pub(crate) fn get(&self, id: TemplateId) -> &ResponseTemplate {
@@ -98,16 +104,14 @@ impl TemplateStore {
         &self.fixups[template.fixups_start as usize..][..usize::from(template.fixup_count)]
     }
 
-    /// Returns the bytes of memory allocated for the precompiled responses.
+    /// Returns the bytes of memory used by the precompiled responses.
     pub(crate) fn memory_bytes(&self) -> usize {
-        self.templates.capacity() * size_of::<ResponseTemplate>()
-            + self.bodies.capacity()
-            + self.fixups.capacity() * 2
+        size_of_val(&*self.templates) + self.bodies.capacity() + self.fixups.capacity() * 2
     }
 
     /// Frees the spare capacity of the buffers that hold the precompiled responses.
     pub(crate) fn shrink_to_fit(&mut self) {
-        self.templates.shrink_to_fit();
+        // Shrinking `templates` would copy them, because they are overaligned.
         self.bodies.shrink_to_fit();
         self.fixups.shrink_to_fit();
     }
@@ -132,14 +136,24 @@ enum MessageSection {
     Additional,
 }
 
-/// Builds one template.
-pub(crate) struct TemplateBuilder<'t> {
-    store: &'t mut TemplateStore,
-    name: Name,
-    scope: TemplateScope,
+/// The working memory of a [`TemplateBuilder`], which is reused for all templates.
+#[derive(Default)]
+pub(crate) struct TemplateBuffers {
     body: Vec<u8>,
     fixups: Vec<u16>,
     compressor: NameCompressor,
+}
+
+/// Builds one template. All names are in lowercase wire format.
+pub(crate) struct TemplateBuilder<'t> {
+    store: &'t mut TemplateStore,
+    name: &'t [u8],
+    scope: TemplateScope,
+    body: &'t mut Vec<u8>,
+    fixups: &'t mut Vec<u16>,
+    compressor: &'t mut NameCompressor,
+    /// Whether `compressor` has been reset to the query name. Most templates never need it.
+    is_compressor_ready: bool,
     section: MessageSection,
     authority_end: usize,
     counts: [u16; 3],
@@ -153,27 +167,33 @@ pub(crate) struct TemplateBuilder<'t> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct AnswerTooLargeError;
 
+impl From<TryFromIntError> for AnswerTooLargeError {
+    fn from(_: TryFromIntError) -> AnswerTooLargeError {
+        AnswerTooLargeError
+    }
+}
+
 impl<'t> TemplateBuilder<'t> {
     /// Starts a precompiled response for the query name `name` in the zone with index `zone`. `scope` says
     /// whether it answers only that name, the names that match it as a wildcard, or its whole subtree.
     pub(crate) fn new(
         store: &'t mut TemplateStore,
+        buffers: &'t mut TemplateBuffers,
         zone: u32,
-        name: &Name,
+        name: &'t [u8],
         scope: TemplateScope,
     ) -> TemplateBuilder<'t> {
-        let bytes = name.as_wire();
-        // The query name does not contain the wildcard's `*`, so no pointer may refer to it.
-        let skip = if scope == TemplateScope::Wildcard { 1 + usize::from(bytes[0]) } else { 0 };
-        let mut compressor = NameCompressor::default();
-        compressor.register_name(&bytes[skip..], QNAME_OFFSET + skip);
+        let TemplateBuffers { body, fixups, compressor } = buffers;
+        body.clear();
+        fixups.clear();
         TemplateBuilder {
             store,
-            name: name.clone(),
+            name,
             scope,
-            body: Vec::new(),
-            fixups: Vec::new(),
+            body,
+            fixups,
             compressor,
+            is_compressor_ready: false,
             section: MessageSection::Answer,
             authority_end: 0,
             counts: [0; 3],
@@ -194,7 +214,7 @@ impl<'t> TemplateBuilder<'t> {
     }
 
     /// Adds a record. An `owner` that equals the query name becomes the pointer `C0 0C`.
-    pub(crate) fn add_record(&mut self, owner: &Name, rtype: u16, ttl_secs: u32, rdata: &[u8]) {
+    pub(crate) fn add_record(&mut self, owner: &[u8], rtype: u16, ttl_secs: u32, rdata: &[u8]) {
         self.write_owner(owner);
         self.body.extend(rtype.to_be_bytes());
         self.body.extend([0, 1]);
@@ -222,11 +242,12 @@ impl<'t> TemplateBuilder<'t> {
 
     /// Returns the compression pointer to a name in an earlier record, for use as the owner of records added
     /// at query time.
-    pub(crate) fn pointer_to(&mut self, name: &Name) -> OwnerPointer {
+    pub(crate) fn pointer_to(&mut self, name: &[u8]) -> OwnerPointer {
         if self.is_query_name(name) {
             return OwnerPointer { bytes: [0xc0, QNAME_OFFSET as u8], needs_shift: false };
         }
-        let offset = self.compressor.find_offset(name.as_wire());
+        self.prepare_compressor();
+        let offset = self.compressor.find_offset(name);
         let offset = offset
             .expect("the owner name was already written at an offset that a compression pointer can reach");
         OwnerPointer {
@@ -237,8 +258,9 @@ impl<'t> TemplateBuilder<'t> {
 
     /// Returns whether `owner` can be written as a compression pointer: it is the query name, or already
     /// appears in the response being precompiled.
-    pub(crate) fn can_point_to(&self, owner: &Name) -> bool {
-        self.is_query_name(owner) || self.compressor.find_offset(owner.as_wire()).is_some()
+    pub(crate) fn can_point_to(&mut self, owner: &[u8]) -> bool {
+        self.prepare_compressor();
+        self.is_query_name(owner) || self.compressor.find_offset(owner).is_some()
     }
 
     /// Adds the finished response to the [`TemplateStore`] and returns its ID, or fails if it is too large.
@@ -259,44 +281,53 @@ impl<'t> TemplateBuilder<'t> {
         let [answers, authorities, additionals] = self.counts;
         let header = ResponseHeader::new(rcode.into()).with_counts(answers, authorities, additionals);
         let header = if authoritative { header.with_authoritative() } else { header };
-        let id = TemplateId(u32::try_from(self.store.templates.len()).map_err(|_| AnswerTooLargeError)?);
+        let id = TemplateId(u32::try_from(self.store.templates.len())?);
         let (flags, counts) = header.to_parts();
         let mut inline_body = [0; INLINE_LEN];
         let inline_slice = inline_body.get_mut(..self.body.len());
-        let is_inline = inline_slice.map(|bytes| bytes.copy_from_slice(&self.body)).is_some();
+        let is_inline = inline_slice.map(|bytes| bytes.copy_from_slice(self.body)).is_some();
         self.store.templates.push(ResponseTemplate {
             counts,
             flags,
             inline_body,
-            body_offset: u32::try_from(self.store.bodies.len()).map_err(|_| AnswerTooLargeError)?,
-            fixups_start: u32::try_from(self.store.fixups.len()).map_err(|_| AnswerTooLargeError)?,
+            body_offset: u32::try_from(self.store.bodies.len())?,
+            fixups_start: u32::try_from(self.store.fixups.len())?,
             fixup_count: self.fixups.len() as u16,
             serial_offset: self.serial_offset,
             zone: self.zone,
             authority_end: self.authority_end as u16,
             body_len: self.body.len() as u16,
-            name_len: self.name.as_wire().len() as u8,
+            name_len: self.name.len() as u8,
             has_required_glue,
         });
         if !is_inline {
-            self.store.bodies.extend(&self.body);
+            self.store.bodies.extend_from_slice(self.body);
         }
-        self.store.fixups.extend(&self.fixups);
+        self.store.fixups.extend_from_slice(self.fixups);
         Ok(id)
     }
 
     /// Returns whether `name` can be written as a pointer to the question: it is the name that this response
     /// is built for, and the response does not also serve the subtree below it.
-    fn is_query_name(&self, name: &Name) -> bool {
-        self.scope != TemplateScope::Subtree && *name == self.name
+    fn is_query_name(&self, name: &[u8]) -> bool {
+        self.scope != TemplateScope::Subtree && name == self.name
+    }
+
+    fn prepare_compressor(&mut self) {
+        if !std::mem::replace(&mut self.is_compressor_ready, true) {
+            // The query name does not contain the wildcard's `*`, so no pointer may refer to it.
+            let skip = if self.scope == TemplateScope::Wildcard { 1 + usize::from(self.name[0]) } else { 0 };
+            self.compressor.clear();
+            self.compressor.register_name(&self.name[skip..], QNAME_OFFSET + skip);
+        }
     }
 
     /// Writes a record's owner: a pointer to the question if it is the query name, or else a compressed name.
-    fn write_owner(&mut self, owner: &Name) {
+    fn write_owner(&mut self, owner: &[u8]) {
         if self.is_query_name(owner) {
             self.body.extend([0xc0, QNAME_OFFSET as u8]);
         } else {
-            self.write_compressed_name(owner.as_wire());
+            self.write_compressed_name(owner);
         }
     }
 
@@ -317,8 +348,9 @@ impl<'t> TemplateBuilder<'t> {
     /// Writes a compressed name. If the response also serves longer query names, records where its
     /// compression pointer is, so that it can be adjusted at query time.
     fn write_compressed_name(&mut self, name: &[u8]) {
-        let body_offset = QNAME_OFFSET + self.name.as_wire().len() + QUESTION_FIXED_LEN;
-        let pointer = self.compressor.write_name(name, &mut self.body, body_offset, POINTER_MAX);
+        let body_offset = QNAME_OFFSET + self.name.len() + QUESTION_FIXED_LEN;
+        self.prepare_compressor();
+        let pointer = self.compressor.write_name(name, self.body, body_offset, POINTER_MAX);
         if let Some(offset) = pointer.filter(|_| self.scope != TemplateScope::Exact) {
             self.fixups.push(offset as u16);
         }

@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 use std::collections::HashSet;
 
 use super::record::{CLASS_IN, Record, rtype};
-use crate::dns::wire::name::wire_len;
+use crate::dns::wire::name::{NAME_LEN_MAX, wire_len};
 
 /// A zone's records, excluding the SOA, which changes with each serial.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -165,22 +165,24 @@ fn cmp_canonical(a: WireRecord<'_>, b: WireRecord<'_>) -> Ordering {
     let owners = if a.owner() == b.owner() {
         Ordering::Equal
     } else {
-        reversed_labels(a.owner()).cmp(&reversed_labels(b.owner()))
+        reversed_labels(a.owner()).cmp(reversed_labels(b.owner()))
     };
     let rest = |row: WireRecord<'_>| (row.rtype(), row.bytes.len());
     owners.then_with(|| rest(a).cmp(&rest(b))).then_with(|| a.bytes.cmp(b.bytes))
 }
 
 /// Returns the labels of a wire-format name from right to left.
-fn reversed_labels(owner: &[u8]) -> Vec<&[u8]> {
-    let (mut labels, mut offset) = (Vec::new(), 0);
+fn reversed_labels(owner: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let (mut starts, mut count, mut offset) = ([0; NAME_LEN_MAX / 2], 0, 0);
     while owner[offset] != 0 {
-        let next = offset + 1 + usize::from(owner[offset]);
-        labels.push(&owner[offset + 1..next]);
-        offset = next;
+        starts[count] = offset as u8;
+        count += 1;
+        offset += 1 + usize::from(owner[offset]);
     }
-    labels.reverse();
-    labels
+    (0..count).rev().map(move |label| {
+        let start = usize::from(starts[label]);
+        &owner[start + 1..][..usize::from(owner[start])]
+    })
 }
 
 #[cfg(test)]

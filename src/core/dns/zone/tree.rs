@@ -1,10 +1,14 @@
 //! The names of all zones at load time: which exist, which are occluded, and where CNAMEs lead.
 
-use hashbrown::HashMap;
+use std::fmt;
+use std::hash::BuildHasher;
+
+use hashbrown::{DefaultHashBuilder, HashMap, HashTable};
 
 use super::denial::DenialMethod;
 use super::record::{Record, negative_ttl_secs, rtype};
-use crate::dns::wire::name::Name;
+use super::rrset_store::{RrSet, RrSetList, RrSetListId, RrSetStore};
+use crate::dns::wire::name::{Name, is_wildcard, name_and_ancestors};
 
 /// An index into the plan's routes. A route answers one service in one address family.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -63,17 +67,85 @@ pub enum SteeredKind {
     Binding(BindingId),
 }
 
-/// All names of all zones.
+/// An RRset does not fit in a DNS message.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RrsetTooLargeError {
+    /// The owner of the RRset.
+    pub owner: Name,
+}
+
+impl fmt::Display for RrsetTooLargeError {
+    /// Writes a message that a response for the RRset's owner name exceeds the 65,535-byte DNS message limit.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "a response for `{}` exceeds the maximum DNS message size of 65,535 bytes", self.owner)
+    }
+}
+
+impl RrsetTooLargeError {
+    pub(super) fn at(owner: &[u8]) -> RrsetTooLargeError {
+        RrsetTooLargeError { owner: Name::from_wire(owner).unwrap_or_else(Name::root) }
+    }
+}
+
+/// All names of all zones, in flat arrays. Names are passed in lowercase wire format.
 #[derive(Debug, Default)]
 pub(crate) struct NameTree {
-    /// The names.
-    pub nodes: Vec<TreeNode>,
     /// The zones.
     pub zones: Vec<TreeZone>,
+    nodes: Vec<StoredNode>,
+    names: NameList,
+    rrsets: RrSetStore,
+    extras: Vec<NodeExtras>,
     /// Addresses that a zone has below the apex of another zone that we serve. They are usable only as glue.
-    glue: HashMap<Name, Vec<RrSet>>,
-    by_name: HashMap<Name, u32>,
+    glue: HashMap<Name, RrSetListId>,
+    by_name: HashTable<u32>,
+    hasher: DefaultHashBuilder,
     apexes: HashMap<Name, u32>,
+}
+
+/// The names of a tree's nodes.
+#[derive(Debug, Default)]
+pub(super) struct NameList {
+    bytes: Vec<u8>,
+    ends: Vec<u32>,
+}
+
+impl NameList {
+    fn get(&self, id: u32) -> &[u8] {
+        let start = id.checked_sub(1).map_or(0, |previous| self.ends[previous as usize]);
+        &self.bytes[start as usize..self.ends[id as usize] as usize]
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = &[u8]> {
+        (0..self.ends.len() as u32).map(|id| self.get(id))
+    }
+}
+
+#[derive(Debug)]
+struct StoredNode {
+    zone: u32,
+    rrsets: RrSetListId,
+    /// An index into [`NameTree::extras`], or [`NO_EXTRAS`].
+    extras: u32,
+}
+
+const NO_EXTRAS: u32 = u32::MAX;
+
+/// The fields of a [`TreeNode`] that few names use.
+#[derive(Debug, Default)]
+struct NodeExtras {
+    steered: Option<SteeredName>,
+    parent_ds: Option<(u32, RrSetListId)>,
+    wildcard: Option<u32>,
+    occlusion: NameOcclusion,
+}
+
+/// Records whose owner belongs to a deeper zone that we also serve.
+#[derive(Default)]
+struct ChildZoneRecords {
+    /// The DS records of each apex node.
+    ds: HashMap<u32, Vec<Record>>,
+    glue: HashMap<Name, Vec<Record>>,
 }
 
 /// A zone, with the data that its negative answers need.
@@ -96,19 +168,21 @@ pub(crate) struct TreeZone {
 }
 
 /// A name that exists, possibly as an empty non-terminal (RFC 4592 §2.2.2).
-#[derive(Debug)]
-pub(crate) struct TreeNode {
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct TreeNode<'t> {
+    /// The node's index in the tree.
+    pub id: u32,
     /// The name.
-    pub name: Name,
+    pub name: &'t [u8],
     /// The index of the zone that is authoritative for the name.
     pub zone: u32,
     /// The name's RRsets, one for each type.
-    pub rrsets: Vec<RrSet>,
+    pub rrsets: RrSetList<'t>,
     /// The name's steered types.
-    pub steered: Option<SteeredName>,
+    pub steered: Option<&'t SteeredName>,
     /// For the apex of a zone whose parent we also serve: the parent's zone index, and its DS RRset for this
     /// zone.
-    pub parent_ds: Option<(u32, Option<RrSet>)>,
+    pub parent_ds: Option<(u32, Option<RrSet<'t>>)>,
     /// The wildcard directly below the name.
     pub wildcard: Option<u32>,
     /// The delegation or DNAME above the name that occludes it.
@@ -116,9 +190,10 @@ pub(crate) struct TreeNode {
 }
 
 /// The delegation or DNAME that occludes a name.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum NameOcclusion {
     /// The name is not occluded.
+    #[default]
     None,
     /// The delegation at this node occludes the name.
     Delegation(u32),
@@ -126,20 +201,9 @@ pub(crate) enum NameOcclusion {
     Dname(u32),
 }
 
-/// The records with one owner and type.
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) struct RrSet {
-    /// The type.
-    pub rtype: u16,
-    /// The lowest TTL among the records.
-    pub ttl_secs: u32,
-    /// The RDATA of each record.
-    pub rdatas: Vec<Box<[u8]>>,
-}
-
-impl TreeNode {
+impl<'t> TreeNode<'t> {
     /// Returns the RRset of type `rtype`.
-    pub(crate) fn rrset(&self, rtype: u16) -> Option<&RrSet> {
+    pub(crate) fn rrset(&self, rtype: u16) -> Option<RrSet<'t>> {
         self.rrsets.iter().find(|set| set.rtype == rtype)
     }
 
@@ -150,7 +214,7 @@ impl TreeNode {
 
     /// Returns the target of the name's CNAME, if it has one.
     pub(crate) fn cname_target(&self) -> Option<Name> {
-        Name::from_wire(self.rrset(rtype::CNAME)?.rdatas.first()?)
+        Name::from_wire(self.rrset(rtype::CNAME)?.first_rdata())
     }
 }
 
@@ -172,8 +236,11 @@ pub(crate) enum TreeMatch {
 impl NameTree {
     /// Builds the tree of all names and records in `zones`, from which answers are precompiled. A name
     /// belongs to the deepest zone that contains it.
-    pub(crate) fn new(zones: Vec<ZoneRecords>) -> NameTree {
-        let mut tree = NameTree::default();
+    pub(crate) fn new(zones: Vec<ZoneRecords>) -> Result<NameTree, RrsetTooLargeError> {
+        // Count runs of the same owner, which is close to the number of names in most zones.
+        let owner_runs = zones.iter().flat_map(|zone| zone.records.chunk_by(|a, b| a.owner == b.owner));
+        let mut tree =
+            NameTree { by_name: HashTable::with_capacity(owner_runs.count()), ..NameTree::default() };
         for zone in &zones {
             let soa = zone.records.iter().find(|record| record.rtype == rtype::SOA);
             let soa = soa.expect("configuration validation rejects zones without an SOA record");
@@ -189,62 +256,65 @@ impl NameTree {
                 dynamic: zone.dynamic,
             });
         }
-        for (index, zone) in zones.into_iter().enumerate() {
-            tree.insert_zone(index as u32, zone);
+        let mut child_records = ChildZoneRecords::default();
+        for (zone, index) in zones.into_iter().zip(0..) {
+            tree.insert_zone(index, zone, &mut child_records)?;
+        }
+        for (apex, records) in child_records.ds {
+            let list = tree.add_rrsets(records.iter())?;
+            if let Some((_, ds)) = &mut tree.extras_mut(apex).parent_ds {
+                *ds = list;
+            }
+        }
+        for (host, records) in child_records.glue {
+            let list = tree.add_rrsets(records.iter())?;
+            tree.glue.insert(host, list);
         }
         tree.compute_occlusion();
-        tree
+        Ok(tree)
+    }
+
+    /// Returns the node with index `id`.
+    pub(crate) fn node(&self, id: u32) -> TreeNode<'_> {
+        let StoredNode { zone, rrsets, extras } = self.nodes[id as usize];
+        let extras = self.extras.get(extras as usize);
+        let parent_ds = extras.and_then(|extras| extras.parent_ds);
+        TreeNode {
+            id,
+            name: self.names.get(id),
+            zone,
+            rrsets: self.rrsets.list(rrsets),
+            steered: extras.and_then(|extras| extras.steered.as_ref()),
+            parent_ds: parent_ds.map(|(parent, ds)| (parent, self.rrsets.list(ds).iter().next())),
+            wildcard: extras.and_then(|extras| extras.wildcard),
+            occlusion: extras.map_or(NameOcclusion::None, |extras| extras.occlusion),
+        }
+    }
+
+    /// Iterates over all nodes in index order.
+    pub(crate) fn nodes(&self) -> impl ExactSizeIterator<Item = TreeNode<'_>> {
+        (0..self.nodes.len() as u32).map(|id| self.node(id))
+    }
+
+    /// Frees everything but the names.
+    pub(super) fn into_names(self) -> NameList {
+        self.names
     }
 
     /// Returns the index of the node with exactly this name.
-    pub(crate) fn find_node(&self, name: &Name) -> Option<u32> {
-        self.by_name.get(name).copied()
+    fn find_node(&self, name: &[u8]) -> Option<u32> {
+        self.by_name.find(self.hasher.hash_one(name), |id| self.names.get(*id) == name).copied()
     }
 
-    /// Finds the node that answers for a name (RFC 1034 §4.3.2 step 3, RFC 4592 §3.3).
-    pub(crate) fn resolve_name(&self, name: &Name) -> TreeMatch {
-        let mut is_exact = true;
-        let mut current = Some(name.clone());
-        while let Some(candidate) = current {
-            if let Some(node) = self.find_node(&candidate) {
-                return self.resolve_at_node(node, is_exact);
-            }
-            is_exact = false;
-            current = candidate.parent();
-        }
-        TreeMatch::OutOfZone
+    /// Returns the node for `name`, or else for its closest encloser.
+    fn find_closest_node(&self, name: &[u8]) -> Option<TreeNode<'_>> {
+        name_and_ancestors(name).find_map(|name| self.find_node(name)).map(|id| self.node(id))
     }
 
-    /// Returns the addresses of a nameserver or other host: its own, a matching wildcard's, or glue
-    /// (RFC 1034 §4.3.2 step 3b).
-    pub(crate) fn host_addresses(&self, host: &Name) -> impl Iterator<Item = &RrSet> {
-        let own_sets = self.find_node_or_wildcard(host).map_or(&[][..], |node| &node.rrsets);
-        let is_address = |set: &&RrSet| matches!(set.rtype, rtype::A | rtype::AAAA);
-        let glue = || self.glue.get(host).map_or(&[][..], |sets| sets);
-        let sets = if own_sets.iter().any(|set| is_address(&set)) { own_sets } else { glue() };
-        sets.iter().filter(is_address)
-    }
-
-    /// Returns the node for `name` or the wildcard that matches it, ignoring occlusion.
-    fn find_node_or_wildcard(&self, name: &Name) -> Option<&TreeNode> {
-        if let Some(node) = self.find_node(name) {
-            return Some(&self.nodes[node as usize]);
-        }
-        let mut current = name.parent();
-        while let Some(ancestor) = current {
-            if let Some(node) = self.find_node(&ancestor) {
-                return self.nodes[node as usize].wildcard.map(|wildcard| &self.nodes[wildcard as usize]);
-            }
-            current = ancestor.parent();
-        }
-        None
-    }
-
-    /// Determines what answers a name: a node or wildcard, a delegation, a DNAME, or NXDOMAIN. Node `id` is
-    /// the name itself if `is_exact`, and otherwise its closest encloser. Names in dynamic zones count as out
-    /// of zone.
-    fn resolve_at_node(&self, id: u32, is_exact: bool) -> TreeMatch {
-        let node = &self.nodes[id as usize];
+    /// Finds the node that answers for a name (RFC 1034 §4.3.2 step 3, RFC 4592 §3.3). Names in dynamic zones
+    /// count as out of zone.
+    pub(crate) fn resolve_name(&self, name: &[u8]) -> TreeMatch {
+        let Some(node) = self.find_closest_node(name) else { return TreeMatch::OutOfZone };
         if self.zones[node.zone as usize].dynamic.is_some() {
             return TreeMatch::OutOfZone;
         }
@@ -253,114 +323,147 @@ impl NameTree {
             NameOcclusion::Dname(dname) => return TreeMatch::Dname(dname),
             NameOcclusion::None => {}
         }
-        if self.is_delegation(id) {
-            return TreeMatch::Delegation(id);
+        if self.is_delegation(node) {
+            return TreeMatch::Delegation(node.id);
         }
-        match (is_exact, node.rrset(rtype::DNAME), node.wildcard) {
-            (true, _, _) => TreeMatch::Node(id),
-            (false, Some(_), _) => TreeMatch::Dname(id),
+        match (node.name == name, node.rrset(rtype::DNAME), node.wildcard) {
+            (true, _, _) => TreeMatch::Node(node.id),
+            (false, Some(_), _) => TreeMatch::Dname(node.id),
             // RFC 4592 §4.2: names that match a delegated wildcard are not delegated.
             (false, None, Some(wildcard)) => TreeMatch::Node(wildcard),
             (false, None, None) => TreeMatch::NxDomain(node.zone),
         }
     }
 
+    /// Returns the addresses of a nameserver or other host: its own, a matching wildcard's, or glue
+    /// (RFC 1034 §4.3.2 step 3b).
+    pub(crate) fn host_addresses(&self, host: &[u8]) -> impl Iterator<Item = RrSet<'_>> + use<'_> {
+        let is_address = |set: &RrSet<'_>| matches!(set.rtype, rtype::A | rtype::AAAA);
+        let own_sets = self.find_node_or_wildcard(host).map(|node| node.rrsets);
+        let own_sets = own_sets.filter(|sets| sets.iter().any(|set| is_address(&set)));
+        let glue = || self.rrsets.list(self.glue.get(host).copied().unwrap_or_default());
+        own_sets.unwrap_or_else(glue).iter().filter(is_address)
+    }
+
+    /// Returns the node for `name` or the wildcard that matches it, ignoring occlusion.
+    fn find_node_or_wildcard(&self, name: &[u8]) -> Option<TreeNode<'_>> {
+        let closest = self.find_closest_node(name)?;
+        if closest.name == name { Some(closest) } else { closest.wildcard.map(|id| self.node(id)) }
+    }
+
     /// Returns whether this node is a delegation point.
-    pub(crate) fn is_delegation(&self, id: u32) -> bool {
-        let node = &self.nodes[id as usize];
-        node.rrset(rtype::NS).is_some() && node.name != self.zones[node.zone as usize].origin
+    pub(crate) fn is_delegation(&self, node: TreeNode<'_>) -> bool {
+        node.rrset(rtype::NS).is_some() && node.name != self.origin(node.zone)
+    }
+
+    fn origin(&self, zone: u32) -> &[u8] {
+        self.zones[zone as usize].origin.as_wire()
     }
 
     /// Returns the index of the deepest zone that contains `name`.
-    fn find_zone(&self, name: &Name) -> Option<u32> {
-        let mut current = Some(name.clone());
-        while let Some(candidate) = current {
-            if let Some(zone) = self.apexes.get(&candidate) {
-                return Some(*zone);
-            }
-            current = candidate.parent();
-        }
-        None
+    fn find_zone(&self, name: &[u8]) -> Option<u32> {
+        name_and_ancestors(name).find_map(|name| self.apexes.get(name).copied())
     }
 
-    /// Inserts the records of the zone with index `zone` into the tree, along with its steered names (those
-    /// whose answers are chosen per client at query time).
-    fn insert_zone(&mut self, zone: u32, data: ZoneRecords) {
-        let origin = self.zones[zone as usize].origin.clone();
-        self.ensure_node(&origin, zone);
-        if let Some(parent) = origin.parent().and_then(|parent| self.find_zone(&parent)) {
-            let apex = self.ensure_node(&origin, zone);
-            self.nodes[apex as usize].parent_ds.get_or_insert((parent, None));
+    /// Returns the index of the deepest zone that contains the parent of `name`.
+    fn find_parent_zone(&self, name: &[u8]) -> Option<u32> {
+        self.find_zone(name_and_ancestors(name).nth(1)?)
+    }
+
+    /// Inserts the records and steered names of the zone with index `zone`, except for the records that it
+    /// adds to `child_records`.
+    fn insert_zone(
+        &mut self,
+        zone: u32,
+        data: ZoneRecords,
+        child_records: &mut ChildZoneRecords,
+    ) -> Result<(), RrsetTooLargeError> {
+        let origin = self.origin(zone).to_vec();
+        let apex = self.ensure_node(&origin, zone)?;
+        if let Some(parent) = self.find_parent_zone(&origin) {
+            self.extras_mut(apex).parent_ds = Some((parent, RrSetListId::default()));
         }
-        for record in data.records {
-            match self.find_zone(&record.owner) {
+        // The node and position of each of the zone's own records.
+        let mut own: Vec<(u32, u32)> = Vec::with_capacity(data.records.len());
+        for (record, position) in data.records.iter().zip(0..) {
+            let owner = record.owner.as_wire();
+            match self.find_zone(owner) {
                 Some(owning_zone) if owning_zone == zone => {
-                    let node = self.ensure_node(&record.owner, zone);
-                    add_to_rrsets(&mut self.nodes[node as usize].rrsets, record);
+                    own.push((self.ensure_node(owner, zone)?, position))
                 }
                 // RFC 4035 §3.1.4.1: the parent answers DS queries for a child zone, even if we serve both.
                 Some(child)
-                    if record.rtype == rtype::DS && self.is_parent_zone(zone, child, &record.owner) =>
+                    if record.rtype == rtype::DS
+                        && self.origin(child) == owner
+                        && self.find_parent_zone(owner) == Some(zone) =>
                 {
-                    let apex = self.ensure_node(&record.owner, child);
-                    let (_, ds) = self.nodes[apex as usize].parent_ds.get_or_insert((zone, None));
-                    let mut sets: Vec<RrSet> = ds.take().into_iter().collect();
-                    let owner = record.owner.clone();
-                    add_to_rrsets(&mut sets, record);
-                    *ds = sets.pop();
-                    self.ensure_ancestor(&owner, zone);
+                    child_records.ds.entry(self.ensure_node(owner, child)?).or_default().push(record.clone());
+                    self.ensure_ancestor(owner, zone)?;
                 }
                 // A deeper zone that we serve occludes the record. The names above that zone's apex still
                 // exist here.
                 _ => {
-                    self.ensure_ancestor(&record.owner, zone);
+                    self.ensure_ancestor(owner, zone)?;
                     if matches!(record.rtype, rtype::A | rtype::AAAA) {
-                        add_to_rrsets(self.glue.entry(record.owner.clone()).or_default(), record);
+                        child_records.glue.entry(record.owner.clone()).or_default().push(record.clone());
                     }
                 }
             }
         }
+        own.sort_unstable();
+        for same_owner in own.chunk_by(|a, b| a.0 == b.0) {
+            let records = same_owner.iter().map(|(_, position)| &data.records[*position as usize]);
+            self.nodes[same_owner[0].0 as usize].rrsets = self.add_rrsets(records)?;
+        }
         for steered in data.steered {
-            if self.find_zone(&steered.owner) == Some(zone) {
-                let node = self.ensure_node(&steered.owner, zone);
-                let existing = &mut self.nodes[node as usize].steered;
+            let owner = steered.owner.as_wire();
+            if self.find_zone(owner) == Some(zone) {
+                let node = self.ensure_node(owner, zone)?;
+                let existing = &mut self.extras_mut(node).steered;
                 match existing {
                     Some(existing) => existing.types.extend(steered.types),
                     None => *existing = Some(steered),
                 }
             } else {
-                self.ensure_ancestor(&steered.owner, zone);
+                self.ensure_ancestor(owner, zone)?;
             }
         }
+        Ok(())
     }
 
-    /// Returns whether `apex` is the apex of `child`, and `zone` is the closest served zone above it.
-    fn is_parent_zone(&self, zone: u32, child: u32, apex: &Name) -> bool {
-        let parent_zone = || apex.parent().and_then(|parent| self.find_zone(&parent));
-        self.zones[child as usize].origin == *apex && parent_zone() == Some(zone)
+    /// Stores the records of one owner.
+    fn add_rrsets<'r>(
+        &mut self,
+        mut records: impl Iterator<Item = &'r Record> + Clone,
+    ) -> Result<RrSetListId, RrsetTooLargeError> {
+        let list = self.rrsets.add_list(records.clone());
+        list.map_err(|_| RrsetTooLargeError::at(records.next().map_or(&[], |record| record.owner.as_wire())))
+    }
+
+    fn extras_mut(&mut self, id: u32) -> &mut NodeExtras {
+        let index = &mut self.nodes[id as usize].extras;
+        if *index == NO_EXTRAS {
+            *index = self.extras.len() as u32;
+            self.extras.push(NodeExtras::default());
+        }
+        &mut self.extras[*index as usize]
     }
 
     /// Makes sure that the closest ancestor of `name` within `zone` exists, as an empty non-terminal if
     /// necessary (RFC 4592 §2.2.2). Used when `name` itself belongs to a deeper zone that we also serve.
-    fn ensure_ancestor(&mut self, name: &Name, zone: u32) {
-        let mut current = name.parent();
-        while let Some(ancestor) = current {
-            if self.find_zone(&ancestor) == Some(zone) {
-                self.ensure_node(&ancestor, zone);
-                return;
-            }
-            current = ancestor.parent();
-        }
+    fn ensure_ancestor(&mut self, name: &[u8], zone: u32) -> Result<(), RrsetTooLargeError> {
+        let ancestor = name_and_ancestors(name).skip(1).find(|name| self.find_zone(name) == Some(zone));
+        ancestor.map_or(Ok(()), |ancestor| self.ensure_node(ancestor, zone).map(drop))
     }
 
     /// Returns the delegation or DNAME, if any, between `apex` and the apex of the served zone above it.
-    pub(crate) fn find_occlusion_above(&self, apex: &Name) -> Option<NameOcclusion> {
-        let parent = apex.parent()?;
-        match self.resolve_name(&parent) {
+    pub(crate) fn find_occlusion_above(&self, apex: &[u8]) -> Option<NameOcclusion> {
+        let parent = name_and_ancestors(apex).nth(1)?;
+        match self.resolve_name(parent) {
             TreeMatch::Delegation(cut) => Some(NameOcclusion::Delegation(cut)),
             TreeMatch::Dname(dname) => Some(NameOcclusion::Dname(dname)),
             TreeMatch::Node(id) => {
-                let node = &self.nodes[id as usize];
+                let node = self.node(id);
                 let has_dname = node.name == parent && node.rrset(rtype::DNAME).is_some();
                 has_dname.then_some(NameOcclusion::Dname(id))
             }
@@ -370,69 +473,42 @@ impl NameTree {
 
     /// Returns the index of the tree node for `name`, creating it and any missing ancestors up to the apex of
     /// the zone with index `zone`.
-    fn ensure_node(&mut self, name: &Name, zone: u32) -> u32 {
+    fn ensure_node(&mut self, name: &[u8], zone: u32) -> Result<u32, RrsetTooLargeError> {
         if let Some(node) = self.find_node(name) {
-            return node;
+            return Ok(node);
         }
-        let id = self.nodes.len() as u32;
-        self.nodes.push(TreeNode {
-            name: name.clone(),
-            zone,
-            rrsets: Vec::new(),
-            steered: None,
-            parent_ds: None,
-            wildcard: None,
-            occlusion: NameOcclusion::None,
-        });
-        self.by_name.insert(name.clone(), id);
-        if *name != self.zones[zone as usize].origin {
-            let parent = name.parent().expect("a name below the apex has a parent");
-            let parent_id = self.ensure_node(&parent, zone);
-            if name.is_wildcard() {
-                self.nodes[parent_id as usize].wildcard = Some(id);
+        let NameTree { nodes, names, by_name, hasher, .. } = self;
+        let id = nodes.len() as u32;
+        nodes.push(StoredNode { zone, rrsets: RrSetListId::default(), extras: NO_EXTRAS });
+        names.bytes.extend_from_slice(name);
+        names.ends.push(u32::try_from(names.bytes.len()).map_err(|_| RrsetTooLargeError::at(name))?);
+        by_name.insert_unique(hasher.hash_one(name), id, |id| hasher.hash_one(names.get(*id)));
+        if name != self.origin(zone) {
+            let parent = name_and_ancestors(name).nth(1).expect("a name below the apex has a parent");
+            let parent_id = self.ensure_node(parent, zone)?;
+            if is_wildcard(name) {
+                self.extras_mut(parent_id).wildcard = Some(id);
             }
         }
-        id
+        Ok(id)
     }
 
-    /// Records for each name the delegation or DNAME above it that occludes (hides) it, if any, working down
-    /// from the zone apexes.
+    /// Records for each name the highest delegation or DNAME above it in its zone, if any.
     fn compute_occlusion(&mut self) {
-        let mut order: Vec<(usize, u32)> =
-            self.nodes.iter().zip(0u32..).map(|(node, id)| (node.name.label_count(), id)).collect();
-        order.sort_unstable();
-        for (_, id) in order {
-            let node = &self.nodes[id as usize];
-            if node.name == self.zones[node.zone as usize].origin {
-                continue;
-            }
-            let parent = node.name.parent().and_then(|parent| self.find_node(&parent));
-            let parent = parent.expect("all ancestors up to the apex exist");
-            let parent_node = &self.nodes[parent as usize];
-            let occlusion = match parent_node.occlusion {
-                NameOcclusion::None if self.is_delegation(parent) => NameOcclusion::Delegation(parent),
-                NameOcclusion::None if parent_node.rrset(rtype::DNAME).is_some() => {
-                    NameOcclusion::Dname(parent)
-                }
-                inherited => inherited,
-            };
-            self.nodes[id as usize].occlusion = occlusion;
-        }
-    }
-}
-
-/// Adds a record to the RRset of its type, skipping duplicates and keeping the lowest TTL.
-fn add_to_rrsets(sets: &mut Vec<RrSet>, record: Record) {
-    match sets.iter_mut().find(|set| set.rtype == record.rtype) {
-        Some(set) => {
-            set.ttl_secs = set.ttl_secs.min(record.ttl_secs);
-            if !set.rdatas.contains(&record.rdata) {
-                set.rdatas.push(record.rdata);
-            }
-        }
-        None => {
-            let set = RrSet { rtype: record.rtype, ttl_secs: record.ttl_secs, rdatas: vec![record.rdata] };
-            sets.push(set);
+        let occluding = self.nodes().filter_map(|node| match self.is_delegation(node) {
+            true => Some((node.name, NameOcclusion::Delegation(node.id))),
+            false => node.rrset(rtype::DNAME).map(|_| (node.name, NameOcclusion::Dname(node.id))),
+        });
+        let occluding: HashMap<&[u8], NameOcclusion> = occluding.collect();
+        let occluded = self.nodes().filter_map(|node| {
+            let apex_len = self.origin(node.zone).len();
+            let ancestors = name_and_ancestors(node.name).skip(1).take_while(|name| name.len() >= apex_len);
+            Some((node.id, *ancestors.filter_map(|name| occluding.get(name)).last()?))
+        });
+        let occluded: Vec<(u32, NameOcclusion)> = occluded.collect();
+        drop(occluding);
+        for (id, occlusion) in occluded {
+            self.extras_mut(id).occlusion = occlusion;
         }
     }
 }
@@ -441,12 +517,12 @@ fn add_to_rrsets(sets: &mut Vec<RrSet>, record: Record) {
 /// RFC 2782).
 pub fn non_alias_target(record: &Record) -> Option<Name> {
     let names_host = matches!(record.rtype, rtype::NS | rtype::MX | rtype::SRV);
-    if names_host { additional_target(&record.owner, record.rtype, &record.rdata) } else { None }
+    if names_host { additional_target(record.owner.as_wire(), record.rtype, &record.rdata) } else { None }
 }
 
 /// Returns the host that the RDATA points to, if its addresses belong in the additional section
 /// (RFC 1034 §3.7, RFC 2782, RFC 9460 §4.1). `owner` is the record's owner.
-pub(crate) fn additional_target(owner: &Name, rtype: u16, rdata: &[u8]) -> Option<Name> {
+pub(crate) fn additional_target(owner: &[u8], rtype: u16, rdata: &[u8]) -> Option<Name> {
     let offset = match rtype {
         rtype::NS => 0,
         rtype::MX | rtype::SVCB | rtype::HTTPS => 2,
@@ -458,5 +534,5 @@ pub(crate) fn additional_target(owner: &Name, rtype: u16, rdata: &[u8]) -> Optio
     // AliasMode.
     let means_owner =
         matches!(rtype, rtype::SVCB | rtype::HTTPS) && target == Name::root() && rdata[..2] != [0, 0];
-    Some(if means_owner { owner.clone() } else { target })
+    if means_owner { Name::from_wire(owner) } else { Some(target) }
 }
