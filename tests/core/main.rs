@@ -71,6 +71,7 @@ mod partial_failure_sim;
 mod partly_failing;
 mod path_quality;
 mod prediction;
+mod probe_grid;
 mod probe_properties;
 mod proxied_udp;
 mod quorum;

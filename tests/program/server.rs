@@ -38,6 +38,7 @@ mod live_predictions;
 mod map_cache;
 mod overrides;
 mod permissions;
+mod probe_footprint;
 #[cfg(target_os = "linux")]
 mod proxy_protocol;
 mod query_log;

@@ -34,6 +34,10 @@ use super::verdict::{ProbeResult, TimedProbeResult, Verdict};
 /// A target's first probe starts within this time, regardless of its interval.
 pub(crate) const MAX_FIRST_PROBE_DELAY: Duration = Duration::from_millis(300);
 
+/// Regular probes start at multiples of this time, so that one wakeup of the prober starts several. That shifts
+/// the phase of a target's schedule, but not its interval.
+pub(super) const START_GRID: Duration = Duration::from_millis(10);
+
 /// An action to take for one target's probes.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum TimerAction {
@@ -435,7 +439,7 @@ impl ProbeTimer {
 }
 
 /// Returns the first time after `now` on the schedule that starts at `origin` and repeats every `interval`.
-fn next_scheduled_start(origin: Instant, interval: Duration, now: Instant) -> Instant {
+pub(super) fn next_scheduled_start(origin: Instant, interval: Duration, now: Instant) -> Instant {
     let elapsed = now.saturating_duration_since(origin).as_nanos();
     let Some(periods) = elapsed.checked_div(interval.as_nanos()).filter(|_| now >= origin) else {
         return origin;
@@ -445,10 +449,10 @@ fn next_scheduled_start(origin: Instant, interval: Duration, now: Instant) -> In
     now - Duration::from_nanos(remainder) + interval
 }
 
-/// Maps `hash` uniformly to an offset within `span`.
+/// Maps `hash` uniformly to a multiple of [`START_GRID`] within `span`.
 fn hash_to_offset(hash: u64, span: Duration) -> Duration {
     let nanos = (u128::from(hash) * span.as_nanos()) >> 64;
-    Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
+    Duration::from_nanos(u64::try_from(nanos - nanos % START_GRID.as_nanos()).unwrap_or(u64::MAX))
 }
 
 /// Returns a stable hash (FNV-1a, mixed as in splitmix64) of the cluster, node, address and health check that

@@ -166,6 +166,19 @@ impl StoredVerdict {
         }
     }
 
+    /// Returns whether `other` describes the same state, apart from the time that has passed and the duration
+    /// of the last probe.
+    pub fn has_same_state(&self, other: &StoredVerdict) -> bool {
+        let ages_ignored = StoredVerdict {
+            verdict_age: other.verdict_age,
+            last_result_age: other.last_result_age,
+            last_latency: other.last_latency,
+            partial_failure_age: other.partial_failure_age,
+            ..self.clone()
+        };
+        ages_ignored == *other && self.partial_failure_age.is_some() == other.partial_failure_age.is_some()
+    }
+
     /// Restores an address's health verdict from the state file. Returns `None` if its last probe result is
     /// older than [`MAX_VERDICT_AGE`]. Like any verdict, it changes only after `rise` successes or `fall`
     /// failures, but responses treat it as unconfirmed until a probe confirms it. See

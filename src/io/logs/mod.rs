@@ -16,8 +16,7 @@ use std::io::{self, IsTerminal};
 use std::path::Path;
 
 use tracing::Level;
-use tracing_appender::non_blocking;
-use tracing_appender::non_blocking::WorkerGuard;
+use tracing_appender::non_blocking::{NonBlockingBuilder, WorkerGuard};
 use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::fmt::layer;
 use tracing_subscriber::layer::{Layered, SubscriberExt};
@@ -30,6 +29,10 @@ use steerdns_config::server::logs::{LogFormat, LogLevel};
 
 /// The log target for queries, which have their own rate limit.
 pub const QUERY_LOG_TARGET: &str = "queries";
+
+/// Further lines are dropped while this many wait to be written. It is enough for thousands of nodes that fail
+/// at once. The queue's slots are allocated at startup.
+const MAX_QUEUED_LINES: usize = 16_384;
 
 /// The subscriber with its filter, before the output layer is added.
 type FilteredRegistry = Layered<reload::Layer<Targets, Registry>, Registry>;
@@ -63,7 +66,9 @@ impl LogHandle {
             },
             _ => Box::new(io::stderr()),
         };
-        let (writer, worker_guard) = non_blocking(MaskingWriter(output));
+        let (writer, worker_guard) = NonBlockingBuilder::default()
+            .buffered_lines_limit(MAX_QUEUED_LINES)
+            .finish(MaskingWriter(output));
         let output_layer: Box<dyn Layer<FilteredRegistry> + Send + Sync> = match format {
             LogFormat::Journald => JournalLayer::new(writer).boxed(),
             LogFormat::Text => {

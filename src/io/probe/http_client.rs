@@ -16,6 +16,7 @@ use hyper::{Method, Request, Response};
 use hyper_util::rt::TokioIo;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
 use super::deadline::ProbeDeadline;
@@ -143,6 +144,18 @@ impl HttpOrigin {
         let Some((config, name)) = &self.tls else {
             return self.start_http(stream, self.version == HttpVersion::Http2, deadline).await;
         };
+        // Boxed, so that probes without TLS do not reserve space for it.
+        Box::pin(self.start_https(stream, config, name, deadline, details)).await
+    }
+
+    async fn start_https(
+        &self,
+        stream: TcpStream,
+        config: &tls::SharedTlsConfig,
+        name: &ServerName<'static>,
+        deadline: &ProbeDeadline,
+        details: &mut Vec<ProbeDetail>,
+    ) -> Result<HttpConnection, ProbeError> {
         let stream = tls::handshake(stream, config, name.clone(), deadline, details).await?;
         let is_http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
         if self.version == HttpVersion::Http2 && !is_http2 {
@@ -167,15 +180,15 @@ impl HttpOrigin {
                 .max_header_list_size(MAX_HEAD_BYTES as u32);
             let handshake =
                 async { builder.handshake(io).await.map_err(|error| convert_hyper_error("request", &error)) };
-            let (sender, connection) = deadline.run_step("request", handshake).await?;
+            let (sender, connection) = Box::pin(deadline.run_step("request", handshake)).await?;
             tasks.spawn_connection(connection);
             RequestSender::Http2(sender)
         } else {
             let mut builder = http1::Builder::new();
             builder.max_buf_size(MAX_HEAD_BYTES);
-            let handshake =
-                async { builder.handshake(io).await.map_err(|error| convert_hyper_error("request", &error)) };
-            let (sender, connection) = deadline.run_step("request", handshake).await?;
+            // HTTP/1.1 has no handshake on the wire, so this never waits.
+            let (sender, connection) =
+                builder.handshake(io).await.map_err(|error| convert_hyper_error("request", &error))?;
             tasks.spawn_connection(connection);
             RequestSender::Http1(sender)
         };

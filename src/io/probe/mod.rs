@@ -69,6 +69,7 @@ mod uri_reference;
 mod whip;
 
 use std::net::SocketAddr;
+use std::pin::Pin;
 use std::time::Duration;
 
 use check_state::SharedCheckState;
@@ -125,7 +126,8 @@ pub async fn run_probe(
     let result = match &spec.named_host {
         None => dispatch_probe(&probe, &mut details).await,
         Some(hostname) => {
-            match check_state.resolver().next_address(hostname, target_state, &probe.deadline).await {
+            match Box::pin(check_state.resolver().next_address(hostname, target_state, &probe.deadline)).await
+            {
                 Ok(ip) => {
                     resolved_spec =
                         ProbeSpec { probe_addr: SocketAddr::new(ip, spec.probe_addr.port()), ..spec.clone() };
@@ -168,64 +170,68 @@ async fn dispatch_probe(
     probe: &ProbeContext<'_>,
     details: &mut Vec<ProbeDetail>,
 ) -> Result<Duration, ProbeError> {
-    let ProbeContext { spec, deadline, .. } = probe;
-    let result = match &spec.check.kind {
-        CheckKind::Tcp => {
+    start_protocol(probe, details).await.map(|()| probe.deadline.elapsed())
+}
+
+/// Returns the future of the health check's protocol. It is boxed, because every waiting probe would
+/// otherwise take as much memory as one of the largest kind.
+fn start_protocol<'p>(
+    probe: &'p ProbeContext<'_>,
+    details: &'p mut Vec<ProbeDetail>,
+) -> Pin<Box<dyn Future<Output = Result<(), ProbeError>> + Send + 'p>> {
+    let ProbeContext { spec, check_state, target_state, deadline } = probe;
+    match &spec.check.kind {
+        CheckKind::Tcp => Box::pin(async move {
             let stream = probe.connect().await?;
-            probe.check_state.closer().close(stream);
+            check_state.closer().close(stream);
             Ok(())
-        }
-        CheckKind::Http(http) | CheckKind::Https(http, _) => http::probe_http(probe, http, details).await,
-        CheckKind::Rtmp(rtmp) => {
+        }),
+        CheckKind::Http(http) | CheckKind::Https(http, _) => Box::pin(http::probe_http(probe, http, details)),
+        CheckKind::Rtmp(rtmp) => Box::pin(async move {
             let stream = probe.connect().await?;
             probe_rtmp(stream, rtmp, rtmp::RTMP_SCHEME, probe).await
-        }
-        CheckKind::Rtmps(rtmp, tls_check) => {
-            let config = probe.check_state.tls_config()?;
+        }),
+        CheckKind::Rtmps(rtmp, tls_check) => Box::pin(async move {
+            let config = check_state.tls_config()?;
             let name = tls::choose_server_name(tls_check, rtmp.host.as_deref(), spec.probe_addr.ip())?;
             let stream = probe.connect().await?;
             let stream = tls::handshake(stream, config, name, deadline, details).await?;
             probe_rtmp(stream, rtmp, rtmp::RTMPS_SCHEME, probe).await
-        }
-        CheckKind::Srt(srt) => srt::probe_srt(probe, srt).await,
-        CheckKind::Stun => stun::probe_stun(spec.probe_addr, deadline).await,
-        CheckKind::Dns(dns) => dns::probe_dns(probe, dns).await,
-        CheckKind::Icmp(icmp) => {
-            icmp::probe_icmp(
-                spec.probe_addr,
-                icmp,
-                probe.check_state.icmp_sockets(),
-                probe.target_state,
-                deadline,
-            )
-            .await
-        }
-        CheckKind::Exec(exec) => {
-            exec::probe_exec(
-                spec,
-                exec,
-                probe.check_state.command_slots(),
-                probe.target_state,
-                details,
-                deadline,
-            )
-            .await
-        }
-        CheckKind::Agent => {
+        }),
+        CheckKind::Srt(srt) => Box::pin(srt::probe_srt(probe, srt)),
+        CheckKind::Stun => Box::pin(stun::probe_stun(spec.probe_addr, deadline)),
+        CheckKind::Dns(dns) => Box::pin(dns::probe_dns(probe, dns)),
+        CheckKind::Icmp(icmp) => Box::pin(icmp::probe_icmp(
+            spec.probe_addr,
+            icmp,
+            check_state.icmp_sockets(),
+            target_state,
+            deadline,
+        )),
+        CheckKind::Exec(exec) => Box::pin(exec::probe_exec(
+            spec,
+            exec,
+            check_state.command_slots(),
+            target_state,
+            details,
+            deadline,
+        )),
+        CheckKind::Agent => Box::pin(async move {
             let stream = probe.connect().await?;
             agent::probe_agent(stream, details, deadline).await
+        }),
+        CheckKind::Tls(tls_check, protocols) => {
+            Box::pin(tls::probe_tls(probe, tls_check, protocols, details))
         }
-        CheckKind::Tls(tls_check, protocols) => tls::probe_tls(probe, tls_check, protocols, details).await,
-        CheckKind::Hls(hls) => hls::probe_hls(probe, hls, details).await,
-        CheckKind::Flv(flv) => flv::probe_flv(probe, flv, details).await,
-        CheckKind::Whip(whip) => whip::probe_whip(probe, whip, details).await,
-        CheckKind::Grpc(grpc) => grpc::probe_grpc(probe, grpc, details).await,
+        CheckKind::Hls(hls) => Box::pin(hls::probe_hls(probe, hls, details)),
+        CheckKind::Flv(flv) => Box::pin(flv::probe_flv(probe, flv, details)),
+        CheckKind::Whip(whip) => Box::pin(whip::probe_whip(probe, whip, details)),
+        CheckKind::Grpc(grpc) => Box::pin(grpc::probe_grpc(probe, grpc, details)),
         // A composite check has no targets of its own: they belong to the checks that it combines.
-        CheckKind::Composite(_) => {
+        CheckKind::Composite(_) => Box::pin(async {
             Err(ProbeError::Local("a composite health check cannot be probed directly".into()))
-        }
-    };
-    result.map(|()| deadline.elapsed())
+        }),
+    }
 }
 
 /// Runs an RTMP check on a connected stream: the handshake, then `connect` and `publish` or `play` if the

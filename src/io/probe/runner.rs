@@ -31,6 +31,9 @@ pub const DEFAULT_MAX_IN_FLIGHT: usize = 4096;
 const REPORT_RETRY_DELAY: Duration = Duration::from_millis(10);
 /// How often the prober reports its lag.
 const LAG_REPORT_INTERVAL: Duration = Duration::from_secs(1);
+/// How long probe results may wait, so that the publisher wakes up once for many. A change of state never
+/// waits.
+const MAX_OBSERVATION_DELAY: Duration = Duration::from_millis(100);
 /// Maximum number of probe results processed before the next report.
 const MAX_RESULTS_PER_BATCH: usize = 256;
 
@@ -78,6 +81,7 @@ pub async fn run_prober(
         in_flight: HashMap::new(),
         max_in_flight,
         drill,
+        observations: Vec::new(),
         retry_report_at: None,
         next_lag_report: now + LAG_REPORT_INTERVAL,
         max_lag: Duration::ZERO,
@@ -123,6 +127,8 @@ struct ProbeRunner {
     in_flight: HashMap<ProbeId, AbortHandle>,
     max_in_flight: usize,
     drill: DrillReceiver,
+    /// The probe results that have not been sent yet, oldest first.
+    observations: Vec<TargetResult>,
     /// When to retry a report, or `None` if the publisher is up to date.
     retry_report_at: Option<Instant>,
     /// When to report the lag next.
@@ -183,10 +189,14 @@ impl ProbeRunner {
     /// report, or to check whether this process was paused. A finishing probe may wake it earlier.
     fn next_wakeup(&self) -> Instant {
         let heartbeat = (!self.in_flight.is_empty()).then_some(self.last_heartbeat + HEARTBEAT_INTERVAL);
-        [self.scheduler.next_wakeup(), self.retry_report_at, heartbeat]
+        [self.scheduler.next_wakeup(), self.retry_report_at, heartbeat, self.observations_due_at()]
             .into_iter()
             .flatten()
             .fold(self.next_lag_report, Instant::min)
+    }
+
+    fn observations_due_at(&self) -> Option<Instant> {
+        self.observations.first().map(|oldest| oldest.timed.timestamp + MAX_OBSERVATION_DELAY)
     }
 
     /// Records that the health prober is running, and returns the current time. If a gap since the last call
@@ -278,9 +288,7 @@ impl ProbeRunner {
                             task.abort();
                         }
                     }
-                    SchedulerAction::Report(observation) => {
-                        send_best_effort(publisher, ProberMessage::Observation(observation))?
-                    }
+                    SchedulerAction::Report(observation) => self.observations.push(observation),
                 }
             }
         }
@@ -299,9 +307,13 @@ impl ProbeRunner {
             )?;
             self.next_lag_report = now + LAG_REPORT_INTERVAL;
         }
+        if self.observations_due_at().is_some_and(|due| due <= now) {
+            self.send_observations(publisher)?;
+        }
         self.retry_report_at = match publisher.try_reserve() {
             Ok(permit) => {
                 if let Some(report) = self.scheduler.take_report(now) {
+                    self.send_observations(publisher)?;
                     permit.send(ProberMessage::StateReport(report));
                 }
                 None
@@ -310,6 +322,14 @@ impl ProbeRunner {
             Err(TrySendError::Closed(())) => return Err(ChannelClosedError),
         };
         Ok(())
+    }
+
+    fn send_observations(
+        &mut self,
+        publisher: &mpsc::Sender<ProberMessage>,
+    ) -> Result<(), ChannelClosedError> {
+        let mut messages = self.observations.drain(..).map(ProberMessage::Observation);
+        messages.try_for_each(|message| send_best_effort(publisher, message))
     }
 
     /// Spawns the task that runs the health probe described by `spec`. If the node is in a drill (a simulated

@@ -74,7 +74,7 @@ pub use removal_baseline::{
 };
 pub use serials::{SERIALS_FILE, read_serials, write_serials};
 pub use series::{SERIES_FILE, SeriesFile};
-pub use verdicts::{VERDICTS_FILE, read_verdicts, write_verdicts};
+pub use verdicts::{VERDICTS_FILE, VerdictsSaver, VerdictsWrite, read_verdicts};
 pub use withdrawal::{WITHDRAWAL_FILE, read_withdrawal, write_withdrawal};
 
 use crate::clock::duration_to_millis;

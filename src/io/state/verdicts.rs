@@ -1,4 +1,7 @@
 //! Persists the verdicts of probe targets. A restarted server uses them until its own probes have results.
+//!
+//! While no verdict changes, only the small [`CONFIRMATION_FILE`] is written. Releases that do not read it
+//! still find current times in [`VERDICTS_FILE`], which is always written at shutdown.
 
 use std::io;
 use std::path::Path;
@@ -7,7 +10,7 @@ use std::time::{Duration, SystemTime};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    FORMAT_VERSION, StoredTarget, check_version, read_text, time_since, time_until, unix_ms_after,
+    FORMAT_VERSION, StoredTarget, check_version, read_json, read_text, time_since, time_until, unix_ms_after,
     unix_ms_before, write_json,
 };
 use crate::clock::duration_to_millis;
@@ -16,9 +19,91 @@ use steerdns_core::health::target_status::StoredVerdict;
 /// The file that stores the verdicts.
 pub const VERDICTS_FILE: &str = "verdicts.json";
 
-/// Saves the health verdict (such as up or down) of each probed address as of `now`, creating the directory
-/// if necessary. After a power failure the file has either the old or the new contents.
-pub fn write_verdicts(directory: &Path, stored: &[StoredVerdict], now: SystemTime) -> io::Result<()> {
+/// The file that stores a [`Confirmation`].
+const CONFIRMATION_FILE: &str = "verdicts-confirmed.json";
+/// A verdict is recent if its last probe result is at most this old. Only recent verdicts are confirmed.
+const MAX_RECENT_AGE: Duration = Duration::from_secs(120);
+/// How often unchanged verdicts are written in full, which updates the stored probe durations.
+const REWRITE_INTERVAL: Duration = Duration::from_secs(3600);
+
+/// Decides how to save the verdicts. The default has saved nothing yet.
+#[derive(Debug, Default)]
+pub struct VerdictsSaver {
+    /// The time and content of the last full write.
+    written: Option<(SystemTime, Vec<StoredVerdict>)>,
+}
+
+/// A prepared write of the verdicts or of their confirmation.
+#[derive(Debug)]
+pub struct VerdictsWrite(WriteContent);
+
+#[derive(Debug)]
+enum WriteContent {
+    Verdicts(Vec<StoredVerdict>, SystemTime),
+    Confirmation(Confirmation),
+}
+
+/// States that probes have confirmed all verdicts that were recent when [`VERDICTS_FILE`] was written.
+#[derive(Debug, Default, Serialize, Deserialize)]
+struct Confirmation {
+    /// The [`VerdictsFile::written_unix_ms`] of the file that this applies to.
+    written_unix_ms: u64,
+    /// Each of those verdicts has a probe result from this time or later.
+    observed_unix_ms: u64,
+}
+
+impl VerdictsSaver {
+    /// Prepares to write all verdicts, whose ages are relative to `now`.
+    pub fn save_all(&mut self, stored: Vec<StoredVerdict>, now: SystemTime) -> VerdictsWrite {
+        self.written = Some((now, stored.clone()));
+        VerdictsWrite(WriteContent::Verdicts(stored, now))
+    }
+
+    /// Like [`VerdictsSaver::save_all`], but only confirms the verdicts if they are unchanged.
+    pub fn refresh(&mut self, stored: Vec<StoredVerdict>, now: SystemTime) -> VerdictsWrite {
+        let is_same = |(old, new): (&StoredVerdict, &StoredVerdict)| {
+            old.has_same_state(new) && is_recent(old) == is_recent(new)
+        };
+        let unchanged = self.written.as_ref().filter(|(written_at, written)| {
+            now.duration_since(*written_at).is_ok_and(|age| age < REWRITE_INTERVAL)
+                && written.len() == stored.len()
+                && written.iter().zip(&stored).all(is_same)
+        });
+        let Some((written_at, _)) = unchanged else { return self.save_all(stored, now) };
+        let ages = stored.iter().filter(|verdict| is_recent(verdict)).map(|verdict| verdict.last_result_age);
+        VerdictsWrite(WriteContent::Confirmation(Confirmation {
+            written_unix_ms: unix_ms_before(*written_at, Duration::ZERO),
+            observed_unix_ms: unix_ms_before(now, ages.max().unwrap_or(Duration::MAX)),
+        }))
+    }
+}
+
+fn is_recent(verdict: &StoredVerdict) -> bool {
+    verdict.last_result_age <= MAX_RECENT_AGE
+}
+
+impl VerdictsWrite {
+    /// Returns the name of the file that [`VerdictsWrite::write`] replaces.
+    pub fn file_name(&self) -> &'static str {
+        match self.0 {
+            WriteContent::Verdicts(..) => VERDICTS_FILE,
+            WriteContent::Confirmation(_) => CONFIRMATION_FILE,
+        }
+    }
+
+    /// Writes the file, creating the directory if necessary. After a power failure the file has either the
+    /// old or the new contents.
+    pub fn write(&self, directory: &Path) -> io::Result<()> {
+        match &self.0 {
+            WriteContent::Verdicts(stored, now) => write_verdicts(directory, stored, *now),
+            WriteContent::Confirmation(confirmation) => {
+                write_json(directory, CONFIRMATION_FILE, confirmation)
+            }
+        }
+    }
+}
+
+fn write_verdicts(directory: &Path, stored: &[StoredVerdict], now: SystemTime) -> io::Result<()> {
     write_json(directory, VERDICTS_FILE, &build_verdicts_file(stored, now))
 }
 
@@ -29,7 +114,11 @@ pub fn write_verdicts(directory: &Path, stored: &[StoredVerdict], now: SystemTim
 /// Returns a message if the file is unusable.
 pub fn read_verdicts(directory: &Path, now: SystemTime) -> Result<Vec<StoredVerdict>, String> {
     let path = directory.join(VERDICTS_FILE);
-    let result = read_text(&path).and_then(|text| text.map(|text| parse_verdicts(&text, now)).transpose());
+    // Without a confirmation, the verdicts only expire sooner.
+    let confirmation =
+        read_json(directory, CONFIRMATION_FILE, "", Ok::<Confirmation, String>).unwrap_or_default();
+    let parse = |text: String| parse_verdicts(&text, &confirmation, now);
+    let result = read_text(&path).and_then(|text| text.map(parse).transpose());
     result.map(Option::unwrap_or_default).map_err(|message| {
         let path = path.display();
         format!("cannot load {path}: {message}; all nodes will start with an unknown health status")
@@ -39,6 +128,9 @@ pub fn read_verdicts(directory: &Path, now: SystemTime) -> Result<Vec<StoredVerd
 #[derive(Serialize, Deserialize)]
 struct VerdictsFile {
     steerdns_state: u32,
+    /// Earlier releases omit this.
+    #[serde(default)]
+    written_unix_ms: Option<u64>,
     verdicts: Vec<VerdictRow>,
 }
 
@@ -95,22 +187,35 @@ fn build_verdicts_file(stored: &[StoredVerdict], now: SystemTime) -> VerdictsFil
         partly_since_unix_ms: stored.partial_failure_age.map(|age| unix_ms_before(now, age)),
         never_up: !stored.has_been_up,
     });
-    VerdictsFile { steerdns_state: FORMAT_VERSION, verdicts: rows.collect() }
+    let written_unix_ms = Some(unix_ms_before(now, Duration::ZERO));
+    VerdictsFile { steerdns_state: FORMAT_VERSION, written_unix_ms, verdicts: rows.collect() }
 }
 
 /// Parses `verdicts.json` into the health verdicts of probed addresses, with ages relative to `now`. The
 /// error is a one-line message.
-fn parse_verdicts(text: &str, now: SystemTime) -> Result<Vec<StoredVerdict>, String> {
+fn parse_verdicts(
+    text: &str,
+    confirmation: &Confirmation,
+    now: SystemTime,
+) -> Result<Vec<StoredVerdict>, String> {
     let file: VerdictsFile =
         serde_json::from_str(text).map_err(|error| format!("not a valid steerdns state file: {error}"))?;
     check_version("health status", file.steerdns_state)?;
+    let confirmed_at = file.written_unix_ms.filter(|written| *written == confirmation.written_unix_ms);
+    let last_observed = |observed: u64| match confirmed_at {
+        // Strictly less, because the times are rounded.
+        Some(written) if written.saturating_sub(observed) < duration_to_millis(MAX_RECENT_AGE) => {
+            observed.max(confirmation.observed_unix_ms)
+        }
+        _ => observed,
+    };
     let stored = file.verdicts.into_iter().map(|row| StoredVerdict {
         key: row.target.to_key(),
         probe_addr: row.target.probe,
         kind: row.target.kind,
         is_up: matches!(row.verdict, StoredUpOrDown::Up),
         verdict_age: time_since(row.since_unix_ms, now),
-        last_result_age: time_since(row.observed_unix_ms, now),
+        last_result_age: time_since(last_observed(row.observed_unix_ms), now),
         cause: row.cause,
         recovered: row.recovered,
         flaps: row.flaps,
@@ -187,12 +292,12 @@ mod tests {
             serde_json::to_string_pretty(&build_verdicts_file(&[sample_verdict("sin-1", 1)], time_at(0)))
                 .unwrap();
         for corrupt in ["", "{}", "[1,2]", "\0\0\0\0", &json[..json.len() / 2]] {
-            let message = parse_verdicts(corrupt, time_at(0)).unwrap_err();
+            let message = parse_verdicts(corrupt, &Confirmation::default(), time_at(0)).unwrap_err();
             assert!(message.starts_with("not a valid steerdns state file: "), "{message}");
         }
         let newer = json.replace("\"steerdns_state\": 1", "\"steerdns_state\": 2");
         assert_eq!(
-            parse_verdicts(&newer, time_at(0)).unwrap_err(),
+            parse_verdicts(&newer, &Confirmation::default(), time_at(0)).unwrap_err(),
             "unsupported health status format version 2 (expected 1)"
         );
         let directory = tempfile::tempdir().unwrap();
@@ -204,7 +309,7 @@ mod tests {
     fn small_clock_rollback_gives_age_zero_and_large_rollback_expires_the_verdict() {
         let text = serde_json::to_string(&build_verdicts_file(&[sample_verdict("sin-1", 0)], time_at(1000)))
             .unwrap();
-        let observed = |now| parse_verdicts(&text, now).unwrap()[0].last_result_age;
+        let observed = |now| parse_verdicts(&text, &Confirmation::default(), now).unwrap()[0].last_result_age;
         assert_eq!(observed(time_at(990)), Duration::ZERO);
         assert!(observed(UNIX_EPOCH) > MAX_VERDICT_AGE);
     }
@@ -217,7 +322,7 @@ mod tests {
                 .unwrap()
                 .replace("1799999939000", &since.to_string())
                 .replace("1799999999000", &observed.to_string());
-            parse_verdicts(&text, UNIX_EPOCH + Duration::from_secs(seconds)).unwrap();
+            parse_verdicts(&text, &Confirmation::default(), UNIX_EPOCH + Duration::from_secs(seconds)).unwrap();
         }
     }
 }

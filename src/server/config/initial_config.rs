@@ -15,11 +15,11 @@ use std::sync::atomic::AtomicBool;
 
 use super::git_pin::restore_commits;
 use super::git_sync::{GIT_TIMEOUT, INTERACTIVE_GIT_TIMEOUT, check_ancestry, configured_mirror};
-use super::post_load::tune_allocator;
 use super::removal_guard::{RemovalCheck, check_probe_limits, read_baseline, read_stored_records};
 use crate::alerts::unix_now;
 use crate::backup::last_good;
 use crate::dnssec::parent_ds::find_premature_unsigning;
+use crate::process::memory::tune_allocator;
 use crate::process::privileges;
 use crate::start::{ConfigLoadFn, StartError};
 use steerdns_config::diagnostic::Diagnostic;

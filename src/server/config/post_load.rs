@@ -1,11 +1,11 @@
 //! Background work after a load, which can take seconds: saves the compiled maps and the last good
 //! configuration, and verifies databases.
-#![allow(unsafe_code)]
 
 use std::sync::Arc;
 
 use crate::admin::audit_log::AuditLog;
 use crate::backup::last_good;
+use crate::process::memory::release_free_memory;
 use crate::process::threads::spawn_idle;
 use crate::publishing::requests::PublisherSender;
 use crate::state_writer::StateWriter;
@@ -15,10 +15,6 @@ use steerdns_core::authority::plan::input::GitCommit;
 use steerdns_core::observability::alert::file_faults::FileFault;
 use steerdns_io::load::file_stamps::FileStamps;
 use steerdns_io::load::map_cache::{MapCacheError, MapCacheUpdate};
-
-/// Allocations of at least this size get their own memory mapping.
-#[cfg(all(target_os = "linux", target_env = "gnu"))]
-const MMAP_THRESHOLD_BYTES: libc::c_int = 1 << 20;
 
 /// The active configuration, to be saved as a fallback for a start that finds errors.
 #[derive(Debug)]
@@ -101,25 +97,5 @@ fn run_map_maintenance(
             );
             let _ = audit_log.reload_and_record(requests, "files");
         }
-    }
-}
-
-/// Makes the allocator return large allocations to the OS as soon as they are freed. By default, glibc would
-/// retain them after the first load.
-pub(crate) fn tune_allocator() {
-    #[cfg(all(target_os = "linux", target_env = "gnu"))]
-    // SAFETY: these calls set two allocator parameters, which may be changed at any time.
-    unsafe {
-        libc::mallopt(libc::M_MMAP_THRESHOLD, MMAP_THRESHOLD_BYTES);
-        libc::mallopt(libc::M_TRIM_THRESHOLD, MMAP_THRESHOLD_BYTES);
-    }
-}
-
-/// Returns all free heap memory to the OS.
-pub(crate) fn release_free_memory() {
-    #[cfg(all(target_os = "linux", target_env = "gnu"))]
-    // SAFETY: `malloc_trim` has no preconditions and does not touch memory that is in use.
-    unsafe {
-        libc::malloc_trim(0);
     }
 }

@@ -23,13 +23,14 @@ use tokio::sync::watch;
 
 use super::file_watcher::WatchedFiles;
 use super::git_sync::GitSyncCommand;
-use super::post_load::{LastGoodSource, release_free_memory, spawn_post_load_work};
+use super::post_load::{LastGoodSource, spawn_post_load_work};
 use super::removal_guard::{RemovalCheck, RemovalGuard, check_probe_limits};
 use crate::alerts::{AlertInputs, unix_now};
 use crate::backup::last_good;
 use crate::context::ServerContext;
 use crate::dnssec::key_manager::KeyManager;
 use crate::listeners::cookie_secret::LocalCookieSecret;
+use crate::process::memory::release_free_memory;
 use crate::process::threads::spawn_background;
 use crate::publishing::requests::{
     ExpectationMode, OperatorConfirmation, PublisherRequest, ReloadError, ReloadJob, ReloadReplySender,

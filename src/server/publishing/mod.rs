@@ -39,15 +39,16 @@ use steerdns_core::authority::snapshot::Snapshot;
 use steerdns_core::health::clock_step::{ClockStep, WallClock};
 use steerdns_core::health::probe_details::ProbeDetail;
 use steerdns_core::health::scheduler::TargetResult;
+use steerdns_core::health::target_status::StoredVerdict;
 use steerdns_io::probe::runner::ProberMessage;
-use steerdns_io::state;
+use steerdns_io::state::{VerdictsSaver, VerdictsWrite};
 
 /// Interval between the ticks that advance the publisher's time.
 const TICK_INTERVAL: Duration = Duration::from_millis(100);
 /// Maximum delay before changed verdicts are written to the state file.
 const CHANGED_SAVE_INTERVAL: Duration = Duration::from_secs(5);
-/// How often the state file is rewritten when no verdict changes. Far below the age at which startup ignores
-/// the file.
+/// How often the stored verdicts are confirmed when none changes. Far below the age at which startup ignores
+/// them.
 const IDLE_SAVE_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The publishing task. It never waits for disk, logging, compilation or readers, because health changes must
@@ -96,7 +97,7 @@ impl PublishingTask {
         let reaper = spawn_snapshot_reaper();
         let mut tick = tokio::time::interval(TICK_INTERVAL);
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        let (mut saved_at, mut is_dirty) = (Instant::now(), false);
+        let (mut saver, mut saved_at, mut is_dirty) = (VerdictsSaver::default(), Instant::now(), false);
         let (mut local_failures, mut reports) = (LocalFailureLogger::default(), Vec::new());
         self.notify_sender.notify_at_startup(&self.context.snapshot_cell.load());
         report_state_changes(&changes, &self.context.stats, Instant::now());
@@ -148,15 +149,16 @@ impl PublishingTask {
                 lock_quality(&self.context.quality).record_result(&observation);
                 local_failures.log_if_local_failure(&observation, observation.timed.timestamp);
             }
-            is_dirty |= !changes.verdicts.is_empty();
+            is_dirty |= !changes.verdicts.is_empty() || deferred.clock_stepped;
             self.finish_publish(&changes, deferred);
             if saved_at.elapsed() >= if is_dirty { CHANGED_SAVE_INTERVAL } else { IDLE_SAVE_INTERVAL } {
-                self.persist_verdicts();
+                let save = if is_dirty { VerdictsSaver::save_all } else { VerdictsSaver::refresh };
+                self.persist_verdicts(|verdicts, now| save(&mut saver, verdicts, now));
                 (saved_at, is_dirty) = (Instant::now(), false);
             }
         }
         self.publish_last_snapshot();
-        self.persist_verdicts();
+        self.persist_verdicts(|verdicts, now| saver.save_all(verdicts, now));
     }
 
     /// Publishes the snapshot from which the server answers during a handover.
@@ -361,12 +363,12 @@ impl PublishingTask {
 
     /// Queues a write of the probed nodes' health verdicts to the state directory, so that a restart can
     /// restore them.
-    fn persist_verdicts(&self) {
-        let (state_dir, now) = (self.context.state_dir.clone(), SystemTime::now());
-        let verdicts = self.publisher.health_table().to_stored(Instant::now());
-        self.context.state_writer.enqueue(state::VERDICTS_FILE, move || {
-            state::write_verdicts(&state_dir, &verdicts, now).map_err(|error| error.to_string())
-        });
+    fn persist_verdicts(&self, prepare: impl FnOnce(Vec<StoredVerdict>, SystemTime) -> VerdictsWrite) {
+        let state_dir = self.context.state_dir.clone();
+        let write = prepare(self.publisher.health_table().to_stored(Instant::now()), SystemTime::now());
+        self.context
+            .state_writer
+            .enqueue(write.file_name(), move || write.write(&state_dir).map_err(|error| error.to_string()));
     }
 }
 

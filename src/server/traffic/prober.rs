@@ -1,11 +1,16 @@
 //! The publishing task's handle to the prober: sends it the target list and receives its reports.
+//!
+//! The prober and its probes share one thread, or two if they need them. They always share the same threads,
+//! so that the prober notices when probes have to wait for the CPU, and does not blame the nodes.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
-use tokio::task::JoinHandle;
 
+use crate::process::memory::release_free_memory;
+use crate::process::threads::spawn_dedicated_task;
 use steerdns_core::health::scheduler::ProbeList;
 use steerdns_io::probe::runner::{self, DrillReceiver, ProberMessage};
 
@@ -13,15 +18,19 @@ use steerdns_io::probe::runner::{self, DrillReceiver, ProberMessage};
 /// reports the latest state later.
 const REPORT_QUEUE_CAPACITY: usize = 16_384;
 
-/// A handle to the prober task. Dropping it aborts the task.
+/// How often the prober's tasks are counted. Probes of an unresponsive node wait for longer than this.
+const TASK_COUNT_INTERVAL: Duration = Duration::from_millis(500);
+/// The number of finished tasks from which their memory, about a megabyte, is worth returning to the OS.
+const MIN_BURST_TASKS: usize = 128;
+
+/// A handle to the prober task. Dropping it ends the task.
 pub(crate) struct ProberHandle {
-    /// A dedicated runtime, so that no other work delays probes.
+    /// The runtime for probes that need two threads. It runs no other work.
     runtime: Handle,
     targets: watch::Sender<Arc<ProbeList>>,
     drill: DrillReceiver,
     /// The maximum number of concurrent probes. Each holds a file descriptor.
     max_in_flight: usize,
-    task: JoinHandle<()>,
     reports: mpsc::Receiver<ProberMessage>,
 }
 
@@ -36,8 +45,8 @@ impl ProberHandle {
         max_in_flight: usize,
     ) -> ProberHandle {
         let targets = watch::Sender::new(Arc::new(list));
-        let (task, reports) = spawn_prober(&runtime, &targets, &drill, max_in_flight);
-        ProberHandle { runtime, targets, drill, max_in_flight, task, reports }
+        let reports = spawn_prober(&runtime, &targets, &drill, max_in_flight);
+        ProberHandle { runtime, targets, drill, max_in_flight, reports }
     }
 
     /// Replaces the list of health checks that the background prober task runs.
@@ -52,34 +61,73 @@ impl ProberHandle {
         self.reports.recv_many(batch, REPORT_QUEUE_CAPACITY).await > 0
     }
 
-    /// Aborts the task that runs the health checks, and starts a new one that runs those in `list`.
+    /// Ends the task that runs the health checks, and starts a new one that runs those in `list`.
     pub(crate) fn restart(&mut self, list: ProbeList) {
-        self.task.abort();
-        self.set_targets(list);
-        (self.task, self.reports) =
-            spawn_prober(&self.runtime, &self.targets, &self.drill, self.max_in_flight);
+        *self = ProberHandle::start(self.runtime.clone(), list, self.drill.clone(), self.max_in_flight);
     }
 }
 
-impl Drop for ProberHandle {
-    /// Aborts the task that runs the health checks.
-    fn drop(&mut self) {
-        self.task.abort();
-    }
-}
-
-/// Spawns on `runtime` the task that runs the health checks in `targets`, and returns it with the channel of
-/// its reports. `drill` names the nodes whose failure is being simulated. At most `max_in_flight` probes run
-/// concurrently.
+/// Starts the prober for `targets` on a thread of its own, and returns the channel of its reports.
 fn spawn_prober(
-    runtime: &Handle,
+    two_threads: &Handle,
     targets: &watch::Sender<Arc<ProbeList>>,
     drill: &DrillReceiver,
     max_in_flight: usize,
-) -> (JoinHandle<()>, mpsc::Receiver<ProberMessage>) {
+) -> mpsc::Receiver<ProberMessage> {
     let (reports_tx, reports) = mpsc::channel(REPORT_QUEUE_CAPACITY);
-    (
-        runtime.spawn(runner::run_prober(targets.subscribe(), drill.clone(), reports_tx, max_in_flight)),
-        reports,
-    )
+    let prober = || {
+        let prober =
+            runner::run_prober(targets.subscribe(), drill.clone(), reports_tx.clone(), max_in_flight);
+        let (lists, two_threads) = (targets.subscribe(), two_threads.clone());
+        async move {
+            tokio::select! {
+                () = run_on_enough_threads(prober, lists, &two_threads) => {}
+                () = release_memory_after_bursts(&two_threads) => {}
+            }
+        }
+    };
+    // Without the file descriptors for another runtime, the existing one will do.
+    if spawn_dedicated_task("probes", prober()).is_err() {
+        two_threads.spawn(prober());
+    }
+    reports
+}
+
+/// Runs `prober` as a task of the current runtime, and moves it to `two_threads` while the list needs them.
+/// Probes in flight finish where they started.
+async fn run_on_enough_threads(
+    prober: impl Future<Output = ()> + Send + 'static,
+    lists: watch::Receiver<Arc<ProbeList>>,
+    two_threads: &Handle,
+) {
+    let mut running = Some(Box::pin(prober));
+    while let Some(mut prober) = running {
+        let mut lists = lists.clone();
+        let needs_two = lists.borrow().needs_two_threads();
+        let runtime = if needs_two { two_threads.clone() } else { Handle::current() };
+        let task = runtime.spawn(async move {
+            let must_move =
+                async { lists.wait_for(|list| list.needs_two_threads() != needs_two).await.is_ok() };
+            tokio::select! {
+                () = &mut prober => None,
+                true = must_move => Some(prober),
+            }
+        });
+        running = task.await.ok().flatten();
+    }
+}
+
+/// Returns memory to the OS whenever the number of probe tasks has fallen to half of its peak, as it does
+/// after an outage. Never returns.
+async fn release_memory_after_bursts(two_threads: &Handle) {
+    let mut peak = 0;
+    loop {
+        tokio::time::sleep(TASK_COUNT_INTERVAL).await;
+        let tasks = Handle::current().metrics().num_alive_tasks() + two_threads.metrics().num_alive_tasks();
+        peak = tasks.max(peak);
+        if peak - tasks >= tasks.max(MIN_BURST_TASKS) {
+            release_free_memory();
+            peak = tasks;
+        }
+    }
 }

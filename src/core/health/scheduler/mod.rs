@@ -19,8 +19,9 @@ use std::time::{Duration, Instant};
 pub use self::family_isolation::IsolationLevel;
 pub use self::report::{HealthReport, IsolationEvent, VerdictChange};
 use self::target::ScheduledTarget;
+use super::check::CheckKind;
 use super::isolation_detector::{IsolationConfig, IsolationDetector};
-use super::probe_timer::{ProbeTimer, TimerAction};
+use super::probe_timer::{ProbeTimer, START_GRID, TimerAction, next_scheduled_start};
 use super::reprobe_budget::ReprobeBudget;
 use super::state_machine::{VerdictTracker, VerdictTransition};
 use super::target::{ProbeSpec, ProbeTarget, TargetKey, carry_over_state};
@@ -36,6 +37,10 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 /// [`SWEEP_INTERVAL`] while this server is isolated or a canary is failing. Each sweep then also re-evaluates
 /// the isolation.
 const FAST_SWEEP_INTERVAL: Duration = Duration::from_millis(100);
+/// A rough estimate of the CPU time of a probe.
+const PROBE_CPU_TIME: Duration = Duration::from_micros(100);
+/// The same for a probe that performs a TLS handshake or starts a command.
+const EXPENSIVE_PROBE_CPU_TIME: Duration = Duration::from_millis(1);
 
 /// The targets to probe, and the settings for isolation detection.
 #[derive(Clone, Debug, Default)]
@@ -45,6 +50,20 @@ pub struct ProbeList {
     /// The settings for isolation detection: the canaries (addresses that always respond), and the fraction
     /// of targets that must fail at once.
     pub isolation_config: IsolationConfig,
+}
+
+impl ProbeList {
+    /// Returns whether the regular probes would keep one thread more than half busy. Below that, a second
+    /// thread only adds the cost of waking it.
+    pub fn needs_two_threads(&self) -> bool {
+        let thread_share = |entry: &ProbeListEntry| {
+            let check = &entry.spec.check;
+            let is_expensive = check.kind.tls().is_some() || matches!(check.kind, CheckKind::Exec(_));
+            (if is_expensive { EXPENSIVE_PROBE_CPU_TIME } else { PROBE_CPU_TIME })
+                .div_duration_f64(check.interval)
+        };
+        self.targets.iter().map(thread_share).sum::<f64>() > 0.5
+    }
 }
 
 /// A target to probe.
@@ -104,6 +123,8 @@ pub struct ProbeScheduler {
     wakeups: BTreeSet<(Instant, u64)>,
     budget: ReprobeBudget,
     next_serial: u64,
+    /// A time on the [`START_GRID`] of all targets.
+    grid_origin: Instant,
     /// The serial numbers of the canaries.
     canaries: Vec<u64>,
     isolation_config: IsolationConfig,
@@ -132,6 +153,7 @@ impl ProbeScheduler {
             wakeups: BTreeSet::new(),
             budget: ReprobeBudget::new(now),
             next_serial: 0,
+            grid_origin: now,
             canaries: Vec::new(),
             isolation_config: IsolationConfig::default(),
             detectors: Default::default(),
@@ -170,6 +192,7 @@ impl ProbeScheduler {
             self.remove_target(serial, actions);
         }
         self.needs_isolation_check = true;
+        let on_grid = self.align_to_grid(now);
         self.canaries.clear();
         self.by_key.clear();
         for (entry, is_canary, serial) in requested {
@@ -183,7 +206,7 @@ impl ProbeScheduler {
             }
             let scheduled =
                 self.targets.get_mut(&serial).expect("every configured probe target is in the scheduler");
-            scheduled.timer.update_check(&entry.spec.key, entry.spec.check.clone(), now);
+            scheduled.timer.update_check(&entry.spec.key, entry.spec.check.clone(), on_grid);
             scheduled.timer.tracker_mut().set_withdrawn(entry.is_withdrawn);
             (scheduled.spec, scheduled.reported) = (entry.spec.clone(), entry.status.clone());
             self.dirty.insert(serial);
@@ -351,6 +374,12 @@ impl ProbeScheduler {
         }
     }
 
+    /// Rounds `time` up to the [`START_GRID`].
+    fn align_to_grid(&self, time: Instant) -> Instant {
+        let previous = time.checked_sub(Duration::from_nanos(1)).unwrap_or(time);
+        next_scheduled_start(self.grid_origin, START_GRID, previous)
+    }
+
     /// Adds an address to probe, and returns the serial number that identifies it in this scheduler.
     /// `is_canary` marks a reference address that only tests this server's own connectivity.
     fn add_target(&mut self, entry: &ProbeListEntry, is_canary: bool, now: Instant) -> u64 {
@@ -359,7 +388,8 @@ impl ProbeScheduler {
         let TargetVerdict { tracker, effective } = entry.status.clone();
         let provisional =
             (tracker.verdict() == Verdict::Unknown && effective != Verdict::Unknown).then_some(effective);
-        let timer = ProbeTimer::new(&entry.spec.key, entry.spec.check.clone(), tracker, now);
+        let timer =
+            ProbeTimer::new(&entry.spec.key, entry.spec.check.clone(), tracker, self.align_to_grid(now));
         let mut scheduled = ScheduledTarget {
             spec: entry.spec.clone(),
             timer,
