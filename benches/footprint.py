@@ -1,12 +1,20 @@
 #!/usr/bin/env python3
-"""Memory peaks, CPU time to start and the cost of probes, beside gdnsd: `benches/footprint.py target/release/steerdns`.
+"""Memory peaks, CPU time to start and the cost of probes, compared with gdnsd.
 
-Prints a Markdown table in about four minutes. All traffic stays on loopback. The rows for a City database need `--city-db`, which
-benches/peers/city-db creates. `benches/peers/run.sh --servers steerdns,gdnsd --workload w1,w2,w3` measures the memory under query load.
+    benches/footprint.py target/release/steerdns --city-db FILE
+    benches/footprint.py target/release/steerdns --city-db FILE --only capped
+
+The first command prints a Markdown table in about four minutes. The second runs ten times the usual configuration of docs/sizing.md under
+a memory cap, and fails if steerdns exceeds it. All traffic stays on loopback.
+
+benches/peers/city-db creates the City database. Without it, the `city` and `peers` workloads are skipped. `peers` runs
+benches/peers/bench.py, which needs gcc and the Python module maxminddb.
 """
 import argparse
 import contextlib
 import itertools
+import json
+import resource
 import selectors
 import socket
 import struct
@@ -17,38 +25,110 @@ import threading
 import time
 import urllib.request
 from collections.abc import Callable, Iterator
+from dataclasses import dataclass
 from pathlib import Path
 
-from dynamic import PATIENCE_S, SOA_AND_NS, ZONE
 from loopback import free_ports
 
+GDNSD = "gdnsd"
+ZONE = "live.example.com"
+SOA_AND_NS = "$TTL 1h\n@ SOA ns1.example.com. hostmaster.example.com. 1 1h 15m 2d 5m\n@ NS ns1.example.com.\n"
 PLACES = {"sin": [1.35, 103.82], "fra": [50.11, 8.68], "iad": [38.95, -77.45], "gru": [-23.43, -46.47], "nrt": [35.77, 140.39]}
 COUNTRIES = "US CA MX BR AR CL DE FR GB NL ES IT PL TR JP KR IN ID AU ZA".split()
+PEER_WORKLOADS = {"w1": "12 steered names", "w2": "10,000 steered names", "w3": "100,000 static names"}
 TYPE_A, TYPE_TXT = 1, 16
+TIMEOUT_S = 300
+# The shortest interval that leaves room for gdnsd's timeout, which is in whole seconds.
+GDNSD_INTERVAL_MS = 2000
+USUAL_NAMES, USUAL_POLICIES, USUAL_NODES = 100_000, 10, 500
+
+# The label and value of each row, for one server.
+Rows = Iterator[tuple[str, str]]
 
 
 class HttpNodes:
-    """Responds to HTTP requests at `count` loopback addresses while `running` is set."""
+    """Responds to HTTP requests at `count` loopback addresses."""
 
-    def __init__(self, count: int) -> None:
+    def __init__(self, count: int, interval_ms: int) -> None:
         [self.port] = free_ports(1)
         self.addresses = [f"127.1.{number // 250}.{number % 250 + 1}" for number in range(count)]
-        self.requests, self.running, self.selector = 0, threading.Event(), selectors.DefaultSelector()
+        self.interval_ms, self.requests = interval_ms, 0
+        self.running, self.selector = threading.Event(), selectors.DefaultSelector()
         for address in self.addresses:
-            self.selector.register(socket.create_server((address, self.port)), selectors.EVENT_READ, "listener")
+            listener = socket.create_server((address, self.port))
+            self.selector.register(listener, selectors.EVENT_READ, (self.accept, listener))
         self.running.set()
-        threading.Thread(target=self.respond, daemon=True).start()
+        threading.Thread(target=self.run, daemon=True).start()
 
-    def respond(self) -> None:
+    def run(self) -> None:
         while self.running.wait():
             for key, _ in self.selector.select():
-                if key.data == "listener":
-                    self.selector.register(key.fileobj.accept()[0], selectors.EVENT_READ)
-                    continue
-                self.selector.unregister(key.fileobj)
-                with contextlib.suppress(OSError), key.fileobj as connection:
-                    self.requests += bool(connection.recv(4096))
-                    connection.send(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
+                handle, ready = key.data
+                handle(ready)
+
+    def accept(self, listener: socket.socket) -> None:
+        connection, _ = listener.accept()
+        self.selector.register(connection, selectors.EVENT_READ, (self.respond, connection))
+
+    def respond(self, connection: socket.socket) -> None:
+        self.selector.unregister(connection)
+        with contextlib.suppress(OSError), connection:
+            self.requests += bool(connection.recv(4096))
+            connection.send(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
+
+    def freeze_and_recover(self) -> None:
+        """Stops responding for 4 seconds, and returns 10 seconds later."""
+        self.running.clear()
+        time.sleep(4)
+        self.running.set()
+        time.sleep(10)
+
+
+@dataclass
+class Workload:
+    """The size of a configuration with five clusters and the steered name `play`."""
+
+    names: int = 0
+    policies: int = 0
+    database: Path | None = None
+    nodes: HttpNodes | None = None
+
+    def clusters(self) -> dict[str, list[str]]:
+        addresses = self.nodes.addresses if self.nodes else [f"127.1.0.{host}" for host in range(1, len(PLACES) + 1)]
+        return {key: addresses[index :: len(PLACES)] for index, key in enumerate(PLACES)}
+
+    def zone(self) -> str:
+        return SOA_AND_NS + "".join(f"h{number} A 203.0.113.{number % 254 + 1}\n" for number in range(self.names))
+
+    def gdnsd_files(self, directory: str, dns_port: int) -> dict[str, str]:
+        config = f"options => {{ listen => 127.0.0.1, dns_port => {dns_port}, udp_threads => 1, tcp_threads => 1\n"
+        config += f'run_dir => "{directory}/run", state_dir => "{directory}/state" }}\n'
+        checks = ["up"]
+        if self.nodes:
+            # Several checks for each node give gdnsd the same probe rate as steerdns.
+            checks = [f"edge{number}" for number in range(GDNSD_INTERVAL_MS // self.nodes.interval_ms)]
+            check = f"plugin => http_status, port => {self.nodes.port}, interval => {GDNSD_INTERVAL_MS // 1000}, timeout => 1"
+            config += "service_types => { " + " ".join(f"{name} => {{ {check} }}" for name in checks) + " }\n"
+        coordinates = " ".join(f"{key} => {place}" for key, place in PLACES.items())
+        source = f'geoip2_db => "{self.database}", auto_dc_coords => {{ {coordinates} }}' if self.database else ""
+        pools = " ".join(f"{key} => [{', '.join(members)}]" for key, members in self.clusters().items())
+        config += f"plugins => {{ geoip => {{ maps => {{ world => {{ datacenters => [{', '.join(PLACES)}] {source} }} }}\n"
+        config += f"resources => {{ play => {{ map => world, service_types => [{', '.join(checks)}], dcmap => {{ {pools} }} }} }} }} }}\n"
+        return {"config": config, f"zones/{ZONE}": self.zone() + "play 5 DYNA geoip!play\n"}
+
+    def steerdns_files(self, dns_port: int, admin_port: int, closed_port: int) -> dict[str, str]:
+        config = f'edition = 2\nlisten = ["127.0.0.1:{dns_port}"]\nstate = "state"\n[admin]\nlisten = "127.0.0.1:{admin_port}"\n'
+        config += f'[geoip]\ndatabases = ["{self.database}"]\n' if self.database else ""
+        topology = '[check.edge]\nkind = "http"\n'
+        topology += f'port = {self.nodes.port}\ninterval = "{self.nodes.interval_ms}ms"\n' if self.nodes else f"port = {closed_port}\n"
+        for key, members in self.clusters().items():
+            topology += f'[cluster.{key}]\nplace = {PLACES[key]}\ncheck = "edge"\n'
+            topology += "".join(f'node.{key}-{number} = ["{address}"]\n' for number, address in enumerate(members))
+        services = "[service.play]\n"
+        for number, (country, key) in enumerate(itertools.islice(itertools.product(COUNTRIES, PLACES), self.policies)):
+            topology += f'[policy.p{number}]\nrule = [{{ from = {{ country = ["{country}"] }}, prefer = ["{key}"] }}]\n'
+            services += f'[service.s{number}]\npolicy = "p{number}"\n'
+        return {"steerdns.toml": config, "zones/clusters.toml": topology, f"zones/{ZONE}.toml": services, f"zones/{ZONE}.zone": self.zone()}
 
 
 class Server:
@@ -76,18 +156,34 @@ class Server:
             return client.recv(4096)[6:8] != b"\0\0"
         return False
 
+    def is_why_answered(self) -> bool:
+        return self.is_answered("_why.play", TYPE_TXT, TIMEOUT_S)
+
+    def reload(self) -> bool:
+        return subprocess.run(self.reload_command, capture_output=True).returncode == 0
+
+    def read_page(self, path: str) -> bytes:
+        opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+        with opener.open(f"http://127.0.0.1:{self.admin_port}{path}", timeout=TIMEOUT_S) as response:
+            return bytes(response.read())
+
     def wait_until_idle(self) -> None:
-        """Waits for the background work that follows a load."""
-        for _ in range(PATIENCE_S):
+        """Waits for the background work that follows a load, which may itself be waiting for the CPU."""
+        for _ in range(TIMEOUT_S):
             before = self.cpu_s()
             time.sleep(1)
-            if self.cpu_s() - before < 0.05:
-                return
+            with contextlib.suppress(OSError):
+                states = [path.read_text().rpartition(") ")[2][0] for path in Path(f"/proc/{self.pid}/task").glob("*/stat")]
+                if self.cpu_s() - before < 0.05 and "R" not in states:
+                    return
+
+    def reset_peak(self) -> None:
+        Path(f"/proc/{self.pid}/clear_refs").write_text("5")
 
     def measure(self, action: Callable[[], object]) -> tuple[float, float, float]:
         """Returns the resident MiB before `action`, their peak during it, and its CPU seconds."""
         self.wait_until_idle()
-        Path(f"/proc/{self.pid}/clear_refs").write_text("5")
+        self.reset_peak()
         before_mib, before_s = self.mib("VmRSS"), self.cpu_s()
         if not action():
             sys.exit("a measured request failed")
@@ -95,52 +191,36 @@ class Server:
 
 
 @contextlib.contextmanager
-def serve(program: str, names: int = 0, policies: int = 0, database: Path | None = None, nodes: HttpNodes | None = None) -> Iterator[Server]:
-    """Starts a server with an empty state directory, and yields it once it answers for the name `play`."""
+def serve(program: str, workload: Workload, cap_mib: int | None = None) -> Iterator[Server]:
+    """Starts a server with an empty state directory, and yields it once it answers for the name `play`.
+
+    Allocations beyond `cap_mib` fail. Unlike a container's limit, the cap also counts memory that is reserved but never used.
+    """
     dns_port, admin_port, closed_port = free_ports(3)
-    addresses = nodes.addresses if nodes else [f"127.1.0.{host}" for host in range(1, len(PLACES) + 1)]
-    clusters = {key: addresses[index :: len(PLACES)] for index, key in enumerate(PLACES)}
-    zone = SOA_AND_NS + "".join(f"h{number} A 203.0.113.{number % 254 + 1}\n" for number in range(names))
     with tempfile.TemporaryDirectory() as directory:
-        if program == "gdnsd":
-            check = "edge" if nodes else "up"
-            config = f"options => {{ listen => 127.0.0.1, dns_port => {dns_port}, udp_threads => 1, tcp_threads => 1\n"
-            config += f'run_dir => "{directory}/run", state_dir => "{directory}/state" }}\n'
-            if nodes:
-                config += f"service_types => {{ edge => {{ plugin => http_status, port => {nodes.port}, interval => 2, timeout => 1 }} }}\n"
-            coordinates = " ".join(f"{key} => {place}" for key, place in PLACES.items())
-            source = f'geoip2_db => "{database}", auto_dc_coords => {{ {coordinates} }}'
-            pools = " ".join(f"{key} => [{', '.join(members)}]" for key, members in clusters.items())
-            world = f"datacenters => [{', '.join(PLACES)}] {source if database else ''}"
-            config += f"plugins => {{ geoip => {{ maps => {{ world => {{ {world} }} }}\n"
-            config += f"resources => {{ play => {{ map => world, service_types => {check}, dcmap => {{ {pools} }} }} }} }} }}\n"
-            files = {"config": config, f"zones/{ZONE}": zone + "play 5 DYNA geoip!play\n"}
-            command, reload_command = ["gdnsd", "-c", directory, "start"], ["gdnsdctl", "-c", directory, "reload-zones"]
+        if program == GDNSD:
+            files = workload.gdnsd_files(directory, dns_port)
+            command, reload_command = [GDNSD, "-c", directory, "start"], ["gdnsdctl", "-c", directory, "reload-zones"]
         else:
-            config = f'edition = 2\nlisten = ["127.0.0.1:{dns_port}"]\nstate = "state"\n[admin]\nlisten = "127.0.0.1:{admin_port}"\n'
-            config += f'[geoip]\ndatabases = ["{database}"]\n' if database else ""
-            topology = f'[check.edge]\nkind = "http"\nport = {nodes.port if nodes else closed_port}\n'
-            for key, members in clusters.items():
-                topology += f'[cluster.{key}]\nplace = {PLACES[key]}\ncheck = "edge"\n'
-                topology += "".join(f'node.{key}-{number} = ["{address}"]\n' for number, address in enumerate(members))
-            services = "[service.play]\n"
-            for number, (country, key) in enumerate(itertools.islice(itertools.product(COUNTRIES, PLACES), policies)):
-                topology += f'[policy.p{number}]\nrule = [{{ from = {{ country = ["{country}"] }}, prefer = ["{key}"] }}]\n'
-                services += f'[service.s{number}]\npolicy = "p{number}"\n'
-            files = {"steerdns.toml": config, "zones/clusters.toml": topology, f"zones/{ZONE}.toml": services, f"zones/{ZONE}.zone": zone}
+            files = workload.steerdns_files(dns_port, admin_port, closed_port)
             command, reload_command = ([program, verb, "--config", f"{directory}/steerdns.toml"] for verb in ("serve", "reload"))
+        if cap_mib:
+            command = ["prlimit", f"--data={cap_mib << 20}", *command]
         Path(directory, "zones").mkdir()
         for name, text in files.items():
             Path(directory, name).write_text(text)
         log = Path(directory, "log")
         with log.open("w") as output, subprocess.Popen(command, stderr=output) as process:
             try:
-                server, deadline = Server(process.pid, dns_port, admin_port, reload_command), time.monotonic() + PATIENCE_S
+                server, deadline = Server(process.pid, dns_port, admin_port, reload_command), time.monotonic() + TIMEOUT_S
                 while not server.is_answered("play"):
                     if process.poll() is not None or time.monotonic() > deadline:
-                        sys.exit(f"{program} did not answer:\n{log.read_text()[-2000:]}")
+                        sys.exit(f"{program} did not answer")
                     time.sleep(0.02)
                 yield server
+            except BaseException:
+                print(log.read_text()[-2000:], file=sys.stderr)
+                raise
             finally:
                 process.kill()
 
@@ -151,67 +231,109 @@ def describe_start(server: Server) -> str:
     return f"{server.mib('VmHWM'):.0f} MiB; {cpu_s:.1f} s; {server.mib('VmRSS'):.0f} MiB"
 
 
-def measure_names(program: str, args: argparse.Namespace) -> Iterator[tuple[str, str]]:
-    with serve(program, names=args.names) as server:
-        yield f"{args.names:,} static names: peak; CPU to start; steady", describe_start(server)
-        _, peak, cpu_s = server.measure(lambda: subprocess.run(server.reload_command, capture_output=True, check=True))
-        yield "their reload: peak; CPU", f"{peak:.0f} MiB; {cpu_s:.1f} s"
-
-
-def measure_policies(program: str, _: argparse.Namespace) -> Iterator[tuple[str, str]]:
-    if program != "gdnsd":
-        with serve(program, policies=100) as server:
-            yield "100 policies: peak; CPU to start; steady", describe_start(server)
-
-
-def measure_city(program: str, args: argparse.Namespace) -> Iterator[tuple[str, str]]:
+def measure_peer_workloads(program: str, args: argparse.Namespace) -> Rows:
     if not args.city_db:
         return
-    with serve(program, database=args.city_db.resolve()) as server:
+    with tempfile.TemporaryDirectory() as directory:
+        command = [sys.executable, str(Path(__file__).parent / "peers/bench.py"), "--workload", ",".join(PEER_WORKLOADS), "--mix", "m2,m3"]
+        command += ["--servers", GDNSD if program == GDNSD else "steerdns", "--steerdns", args.program, "--mmdb", str(args.city_db)]
+        command += ["--starts", "1", "--rounds", "1", "--rate", "0", "--boost", "0", "--start-timeout", str(TIMEOUT_S)]
+        run = subprocess.run([*command, "--work", directory, "--bin", directory, "--tag", "memory"], capture_output=True, text=True)
+        results = Path(directory, "results-memory.json")
+        if run.returncode or (report := json.loads(results.read_text()))["fails"]:
+            sys.exit(f"benches/peers/bench.py failed:\n{run.stderr[-2000:]}")
+    for start in report["starts"]:
+        yield f"anonymous memory after a first start and queries, {PEER_WORKLOADS[start['workload']]}", f"{start['anon']:.0f} MiB"
+
+
+def measure_city(program: str, args: argparse.Namespace) -> Rows:
+    if not args.city_db:
+        return
+    with serve(program, Workload(database=args.city_db)) as server:
         yield "first start with a City database: peak; CPU; steady", describe_start(server)
-        if program != "gdnsd":
-            before, peak, _ = server.measure(lambda: server.is_answered("_why.play", TYPE_TXT, PATIENCE_S))
-            yield "one `_why` query with it", f"{peak - before:.0f} MiB more"
-            opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-            _, peak, cpu_s = server.measure(lambda: opener.open(f"http://127.0.0.1:{server.admin_port}/", timeout=PATIENCE_S).read())
-            yield "opening the dashboard with it: peak; CPU", f"{peak:.0f} MiB; {cpu_s:.2f} s"
+        if program != GDNSD:
+            for label, action in [("`_why` query", server.is_why_answered), ("`explain` request", lambda: server.read_page(EXPLAIN_PATH))]:
+                before, peak, _ = server.measure(action)
+                yield f"one {label} with that database", f"{peak - before:.1f} MiB more"
+            _, peak, cpu_s = server.measure(lambda: server.read_page("/"))
+            yield "opening the dashboard with that database: peak; CPU", f"{peak:.0f} MiB; {cpu_s:.2f} s"
 
 
-def measure_probes(program: str, args: argparse.Namespace) -> Iterator[tuple[str, str]]:
-    nodes = HttpNodes(args.nodes)
-    with serve(program, nodes=nodes) as server:
+def measure_names(program: str, args: argparse.Namespace) -> Rows:
+    with serve(program, Workload(names=args.names)) as server:
+        yield f"{args.names:,} static names: peak; CPU to start; steady", describe_start(server)
+        _, peak, cpu_s = server.measure(server.reload)
+        yield "a reload of these names: peak; CPU", f"{peak:.0f} MiB; {cpu_s:.1f} s"
+
+
+def measure_policies(program: str, args: argparse.Namespace) -> Rows:
+    if program != GDNSD:
+        with serve(program, Workload(policies=args.policies)) as server:
+            yield f"{args.policies} policies: peak; CPU to start; steady", describe_start(server)
+
+
+def measure_probes(program: str, args: argparse.Namespace) -> Rows:
+    nodes = HttpNodes(args.nodes, interval_ms=500)
+    with serve(program, Workload(nodes=nodes)) as server:
         time.sleep(8)
         # The caches of the first load are written at idle priority.
-        written = None
+        written = -1
         while written != (written := server.read_field("io", "write_bytes")):
             time.sleep(3)
-        requests, cpu_s, written = nodes.requests, server.cpu_s(), server.read_field("io", "write_bytes")
-        time.sleep(args.idle_secs)
-        yield "CPU per HTTP probe", f"{(server.cpu_s() - cpu_s) * 1e6 / (nodes.requests - requests):.0f} µs"
-        daily_mb = (server.read_field("io", "write_bytes") - written) * 86_400 / args.idle_secs / 1e6
-        yield f"disk writes of {args.nodes:,} idle nodes, over {args.idle_secs} s", f"{daily_mb:.0f} MB a day"
+        # gdnsd writes no state.
+        idle_secs = min(args.idle_secs, 15) if program == GDNSD else args.idle_secs
+        requests, cpu_s = nodes.requests, server.cpu_s()
+        time.sleep(idle_secs)
+        probes = nodes.requests - requests
+        yield "CPU per HTTP probe; probes per second", f"{(server.cpu_s() - cpu_s) * 1e6 / probes:.0f} µs; {probes / idle_secs:.0f}"
+        if program != GDNSD:
+            daily_mb = (server.read_field("io", "write_bytes") - written) * 86_400 / idle_secs / 1e6
+            yield f"disk writes of {args.nodes:,} idle nodes, over {idle_secs} s", f"{daily_mb:.0f} MB a day"
         before = server.mib("VmRSS")
-        Path(f"/proc/{server.pid}/clear_refs").write_text("5")
-        nodes.running.clear()
-        time.sleep(4)
-        nodes.running.set()
+        server.reset_peak()
+        nodes.freeze_and_recover()
+        sizes = f"{before:.0f}; {server.mib('VmHWM'):.0f}; {server.mib('VmRSS'):.0f} MiB"
+        yield f"a 4 s freeze of {args.nodes:,} nodes: before; peak; 10 s later", sizes
+
+
+def measure_capped(program: str, args: argparse.Namespace) -> Rows:
+    if program == GDNSD:
+        return
+    names, policies, node_count = (round(usual * args.scale) for usual in (USUAL_NAMES, USUAL_POLICIES, USUAL_NODES))
+    nodes = HttpNodes(node_count, interval_ms=2000)
+    with serve(program, Workload(names, policies, args.city_db, nodes), args.cap_mib) as server:
+        yield "static names; policies; nodes; memory cap", f"{names:,}; {policies}; {node_count:,}; {args.cap_mib} MiB"
         time.sleep(10)
-        yield "a 4 s freeze of these nodes: before; peak; 10 s later", f"{before:.0f}; {server.mib('VmHWM'):.0f}; {server.mib('VmRSS'):.0f} MiB"
+        yield "start: peak; 10 s later", f"{server.mib('VmHWM'):.0f}; {server.mib('VmRSS'):.0f} MiB"
+        outage = threading.Thread(target=nodes.freeze_and_recover)
+        outage.start()
+        has_responded = server.reload() and server.read_page("/") and server.is_why_answered()
+        outage.join()
+        if not (has_responded and server.is_answered(f"h{names - 1}", timeout_s=5)) or server.mib("VmHWM") > args.cap_mib:
+            sys.exit(f"{program} failed under a memory cap of {args.cap_mib} MiB")
+        yield "a freeze of all nodes, a reload and the dashboard: peak; after", f"{server.mib('VmHWM'):.0f}; {server.mib('VmRSS'):.0f} MiB"
 
 
 def main() -> None:
-    workloads = {"names": measure_names, "policies": measure_policies, "city": measure_city, "probes": measure_probes}
+    table = {"peers": measure_peer_workloads, "city": measure_city, "names": measure_names}
+    table |= {"policies": measure_policies, "probes": measure_probes}
+    workloads = table | {"capped": measure_capped}
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("program")
-    parser.add_argument("--only", choices=workloads)
+    parser.add_argument("--city-db", type=lambda path: Path(path).resolve())
+    parser.add_argument("--only", choices=workloads, nargs="+", default=list(table))
     parser.add_argument("--names", type=int, default=1_000_000)
-    parser.add_argument("--nodes", type=int, default=500, help="needs an open file limit of at least ten times as much")
+    parser.add_argument("--policies", type=int, default=100, help="at most 100")
+    parser.add_argument("--nodes", type=int, default=500)
     parser.add_argument("--idle-secs", type=int, default=60, help="use 3600 to include the hourly writes")
-    parser.add_argument("--city-db", type=Path)
+    parser.add_argument("--scale", type=float, default=10, help="the multiple of the usual size in `capped`, at most 10")
+    parser.add_argument("--cap-mib", type=int, default=1024, help="the memory cap in `capped`")
     args = parser.parse_args()
+    _, max_files = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (max_files, max_files))
     print("| | steerdns | gdnsd |\n| --- | --- | --- |")
-    for workload in [workloads[args.only]] if args.only else workloads.values():
-        ours, theirs = (dict(workload(program, args)) for program in (args.program, "gdnsd"))
+    for name in args.only:
+        ours, theirs = (dict(workloads[name](program, args)) for program in (args.program, GDNSD))
         for row, value in ours.items():
             print(f"| {row} | {value} | {theirs.get(row, '')} |", flush=True)
 
