@@ -235,3 +235,21 @@ fn loading_a_large_zone_takes_little_more_than_the_compiled_zone() {
         "{allocations} allocations, {peak_bytes} bytes per name"
     );
 }
+
+#[test]
+fn configuration_with_errors_is_not_served_early() {
+    let read_file = |path: &Path| {
+        Ok(match path.file_name().unwrap().to_str().unwrap() {
+            "steerdns.toml" => "listen = ['127.0.0.1:5300']\n".into(),
+            "live.example.com.zone" => {
+                "$TTL 1h\n@ SOA ns1 ops 1 1h 15m 2w 5m\n@ NS ns1\nns1 A 192.0.2.53\nwww A 1.2.3\n".into()
+            }
+            _ => return Err(std::io::ErrorKind::NotFound.into()),
+        })
+    };
+    let list_dir = |_: &Path| Ok(vec!["live.example.com.zone".to_string()]);
+    let file_system = FileSystem { read_file: &read_file, list_dir: &list_dir };
+    let reject = |_: &ServerConfig, _: Plan| panic!("the early server would deny that `www` exists");
+    let loader = ConfigLoader::from_file_system(file_system, Path::new("steerdns.toml"));
+    assert!(ConfigLoader { on_early_plan: Some(&reject), ..loader }.load().is_err());
+}

@@ -232,6 +232,7 @@ impl<'a> ConfigLoader<'a> {
         let wanted = collect_map_specs(&parts);
         let unmapped = compile_zones(&wanted, &mut parts);
         if let (Some(on_early_plan), Ok(unmapped)) = (self.on_early_plan, &unmapped)
+            && !has_errors(&diagnostics)
             && let Some(plan) = without_geo_data(unmapped.clone(), &wanted, &parts)
         {
             on_early_plan(&server, plan);
