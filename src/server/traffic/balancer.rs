@@ -22,8 +22,10 @@ use steerdns_io::state::{demand, path_baselines};
 
 /// Interval between balancing steps.
 const STEP_INTERVAL: Duration = Duration::from_secs(1);
-/// How often baseline latencies are persisted.
-const LATENCY_SAVE_INTERVAL: Duration = Duration::from_secs(300);
+/// When baseline latencies are first persisted. The interval then doubles, because a baseline changes less the
+/// longer it has been measured.
+const FIRST_LATENCY_SAVE_INTERVAL: Duration = Duration::from_secs(300);
+const MAX_LATENCY_SAVE_INTERVAL: Duration = Duration::from_secs(3600);
 /// How often learned loads are persisted. They are only valid for a few minutes.
 const LOAD_SAVE_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -61,13 +63,14 @@ pub(crate) async fn run_balancer(context: ServerContext, fleet: FleetHandle) {
     });
     let mut reranker = Reranker::from_learned_demand(stored_loads.into_iter().collect());
     let (mut latencies_saved_at, mut loads_saved_at) = (Instant::now(), Instant::now());
-    let mut learned_loads = Vec::new();
+    let (mut latency_save_interval, mut learned_loads) = (FIRST_LATENCY_SAVE_INTERVAL, Vec::new());
     loop {
         tokio::select! {
             _ = tick.tick() => {}
             _ = shutdown.wait_for(|shutdown| *shutdown) => break,
         }
-        if latencies_saved_at.elapsed() >= LATENCY_SAVE_INTERVAL {
+        if latencies_saved_at.elapsed() >= latency_save_interval {
+            latency_save_interval = (2 * latency_save_interval).min(MAX_LATENCY_SAVE_INTERVAL);
             latencies_saved_at = Instant::now();
             persist_latencies(&state_writer, &state_dir, &quality);
         }

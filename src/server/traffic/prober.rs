@@ -126,7 +126,8 @@ async fn release_memory_after_bursts(two_threads: &Handle) {
         let tasks = Handle::current().metrics().num_alive_tasks() + two_threads.metrics().num_alive_tasks();
         peak = tasks.max(peak);
         if peak - tasks >= tasks.max(MIN_BURST_TASKS) {
-            release_free_memory();
+            // This can take tens of milliseconds, which would stall the probes on this thread.
+            two_threads.spawn_blocking(release_free_memory);
             peak = tasks;
         }
     }

@@ -39,7 +39,7 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 const FAST_SWEEP_INTERVAL: Duration = Duration::from_millis(100);
 /// A rough estimate of the CPU time of a probe.
 const PROBE_CPU_TIME: Duration = Duration::from_micros(100);
-/// The same for a probe that performs a TLS handshake or starts a command.
+/// The same for a probe that performs a TLS handshake, may transfer media or starts a command.
 const EXPENSIVE_PROBE_CPU_TIME: Duration = Duration::from_millis(1);
 
 /// The targets to probe, and the settings for isolation detection.
@@ -58,7 +58,15 @@ impl ProbeList {
     pub fn needs_two_threads(&self) -> bool {
         let thread_share = |entry: &ProbeListEntry| {
             let check = &entry.spec.check;
-            let is_expensive = check.kind.tls().is_some() || matches!(check.kind, CheckKind::Exec(_));
+            let is_expensive = check.kind.tls().is_some()
+                || matches!(
+                    check.kind,
+                    CheckKind::Exec(_)
+                        | CheckKind::Hls(_)
+                        | CheckKind::Flv(_)
+                        | CheckKind::Rtmp(_)
+                        | CheckKind::Srt(_)
+                );
             (if is_expensive { EXPENSIVE_PROBE_CPU_TIME } else { PROBE_CPU_TIME })
                 .div_duration_f64(check.interval)
         };
