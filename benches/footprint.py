@@ -36,6 +36,7 @@ SOA_AND_NS = "$TTL 1h\n@ SOA ns1.example.com. hostmaster.example.com. 1 1h 15m 2
 PLACES = {"sin": [1.35, 103.82], "fra": [50.11, 8.68], "iad": [38.95, -77.45], "gru": [-23.43, -46.47], "nrt": [35.77, 140.39]}
 COUNTRIES = "US CA MX BR AR CL DE FR GB NL ES IT PL TR JP KR IN ID AU ZA".split()
 PEER_WORKLOADS = {"w1": "12 steered names", "w2": "10,000 steered names", "w3": "100,000 static names"}
+EXPLAIN_PATH = f"/explain?name=play.{ZONE}&client=177.32.10.0/24"
 TYPE_A, TYPE_TXT = 1, 16
 TIMEOUT_S = 300
 # The shortest interval that leaves room for gdnsd's timeout, which is in whole seconds.

@@ -49,10 +49,21 @@ pub struct QueryCase {
     pub signed: bool,
     /// The exact number of addresses in the answer, for a case that uses [`BenchFixture::answer_sizes`].
     pub address_count: Option<u8>,
+    /// Whether the case uses [`BenchFixture::many_policies`].
+    pub has_many_policies: bool,
 }
 
 const fn query_case(label: &'static str, qname: &'static str, qtype: u16, has_subnet: bool) -> QueryCase {
-    QueryCase { label, qname, qtype, has_subnet, split_fleet: false, signed: false, address_count: None }
+    QueryCase {
+        label,
+        qname,
+        qtype,
+        has_subnet,
+        split_fleet: false,
+        signed: false,
+        address_count: None,
+        has_many_policies: false,
+    }
 }
 
 const fn sized_case(label: &'static str, qname: &'static str, address_count: u8) -> QueryCase {
@@ -60,7 +71,7 @@ const fn sized_case(label: &'static str, qname: &'static str, address_count: u8)
 }
 
 /// One query for each kind of response. All use EDNS, as resolvers do.
-pub const QUERY_CASES: [QueryCase; 18] = [
+pub const QUERY_CASES: [QueryCase; 19] = [
     query_case("static A", "ns1.live.example.com.", 1, false),
     query_case("static TXT", "live.example.com.", 16, false),
     query_case("wildcard A", "a.docs.live.example.com.", 1, false),
@@ -79,7 +90,12 @@ pub const QUERY_CASES: [QueryCase; 18] = [
     sized_case("3 addresses, ECS", "size3.live.example.com.", 3),
     sized_case("4 addresses, ECS", "size4.live.example.com.", 4),
     sized_case("8 addresses, ECS", "size8.live.example.com.", 8),
+    QueryCase { has_many_policies: true, ..sized_case("32 policies, ECS", "size3.live.example.com.", 3) },
 ];
+
+/// The countries that have a policy of their own in [`BenchFixture::many_policies`].
+const POLICY_COUNTRIES: &str =
+    "US CA MX BR AR CL CO PE DE FR GB NL ES IT PL SE NO FI TR JP KR IN SG ID TH VN MY PH AU NZ ZA";
 
 /// The vantage points of a fleet, to append to clusters.toml.
 const VANTAGES_TOML: &str = "[vantage.eu]\nplace = [50.11, 8.68]\n[vantage.asia]\nplace = [1.35, 103.82]\n";
@@ -98,6 +114,7 @@ pub struct BenchFixture {
     /// When the snapshot was published.
     pub now: Instant,
     answer_sizes: OnceLock<Snapshot>,
+    many_policies: OnceLock<Snapshot>,
 }
 
 /// Loads the example configuration with `extra_names` more static names, and with a City database if one is
@@ -114,16 +131,24 @@ pub fn load_example(extra_names: usize, database: Option<&Path>) -> LoadedConfig
     load_texts(&config, &clusters, &services, &example_zone_text(extra_names))
 }
 
-/// Loads two clusters of eight nodes, with a service for each case that has an address count.
-fn load_answer_sizes() -> LoadedConfig {
+/// Loads two clusters of eight nodes, with a service for each case that has an address count, and another
+/// service and policy for each of `countries`.
+fn load_answer_sizes(countries: &str) -> LoadedConfig {
     let mut clusters = "[check.edge]\nkind = 'tcp'\nport = 80\n".to_string();
     for (key, place, network) in [("sin", "1.35, 103.82", "192.0.2"), ("fra", "50.11, 8.68", "203.0.113")] {
         clusters += &format!("[cluster.{key}]\nplace = [{place}]\ncheck = 'edge'\n");
         clusters.extend((1..=8).map(|node| format!("node.{key}-{node} = ['{network}.{node}']\n")));
     }
-    let counts = QUERY_CASES.iter().filter_map(|case| case.address_count);
-    let services: Vec<String> =
+    let counts =
+        QUERY_CASES.iter().filter(|case| !case.has_many_policies).filter_map(|case| case.address_count);
+    let mut services: Vec<String> =
         counts.map(|count| format!("[service.size{count}]\nanswers = {count}\n")).collect();
+    for (number, country) in countries.split_whitespace().enumerate() {
+        let cluster = ["sin", "fra"][number % 2];
+        clusters +=
+            &format!("[[policy.p{number}.rule]]\nfrom.country = ['{country}']\nprefer = ['{cluster}']\n");
+        services.push(format!("[service.s{number}]\npolicy = 'p{number}'\n"));
+    }
     load_texts("listen = ['127.0.0.1:5300']\n", &clusters, &services.concat(), &example_zone_text(0))
 }
 
@@ -183,12 +208,25 @@ impl BenchFixture {
         let mut split_fleet = snapshot.clone();
         split_fleet.regional_pools = vec![split_fleet.pools.clone(); 2];
         let signed = Snapshot { signing: build_signing(&snapshot).into(), ..snapshot.clone() };
-        BenchFixture { snapshot, split_fleet, signed, networks, now, answer_sizes: OnceLock::new() }
+        BenchFixture {
+            snapshot,
+            split_fleet,
+            signed,
+            networks,
+            now,
+            answer_sizes: OnceLock::new(),
+            many_policies: OnceLock::new(),
+        }
     }
 
     /// Returns the snapshot in which every client of a service gets the same number of addresses.
     pub fn answer_sizes(&self) -> &Snapshot {
-        self.answer_sizes.get_or_init(|| publish_all_up(load_answer_sizes().plan, self.now))
+        self.answer_sizes.get_or_init(|| publish_all_up(load_answer_sizes("").plan, self.now))
+    }
+
+    /// Like [`BenchFixture::answer_sizes`], with 31 more policies.
+    pub fn many_policies(&self) -> &Snapshot {
+        self.many_policies.get_or_init(|| publish_all_up(load_answer_sizes(POLICY_COUNTRIES).plan, self.now))
     }
 }
 
@@ -248,6 +286,7 @@ impl<'w> QueryRunner<'w> {
         let snapshot = match case {
             QueryCase { split_fleet: true, .. } => &fixture.split_fleet,
             QueryCase { signed: true, .. } => &fixture.signed,
+            QueryCase { has_many_policies: true, .. } => fixture.many_policies(),
             QueryCase { address_count: Some(_), .. } => fixture.answer_sizes(),
             _ => &fixture.snapshot,
         };
