@@ -61,6 +61,7 @@ const BATCH_SIZE: usize = 32;
 const PEER: IpAddr = IpAddr::V4(Ipv4Addr::new(91, 198, 174, 53));
 const DOC_PATH: &str = "docs/performance.md";
 const PLOT_PATH: &str = "docs/scale.svg";
+const PLOT_LINK: &str = "![Load time, memory usage and response time by configuration size](scale.svg)\n\n";
 const TABLE_MARKERS: [&str; 2] = ["<!-- scale -->\n", "<!-- /scale -->\n"];
 
 fn main() -> ExitCode {
@@ -102,7 +103,8 @@ fn update_docs() -> io::Result<()> {
         .and_then(|(before, rest)| Some((before, rest.split_once(TABLE_MARKERS[1])?.1)));
     let (before, after) =
         parts.ok_or_else(|| io::Error::other(format!("cannot find the table markers in {DOC_PATH}")))?;
-    fs::write(root.join(DOC_PATH), [before, TABLE_MARKERS[0], &table, TABLE_MARKERS[1], after].concat())?;
+    let page = [before, TABLE_MARKERS[0], PLOT_LINK, &table, TABLE_MARKERS[1], after].concat();
+    fs::write(root.join(DOC_PATH), page)?;
     fs::write(root.join(PLOT_PATH), plot::render_svg(&lines))
 }
 
