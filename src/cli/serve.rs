@@ -16,13 +16,13 @@ use steerdns_io::admin::requests::ReloadRequest;
 use steerdns_io::load;
 use steerdns_io::logs::LogHandle;
 use steerdns_net::socket_pool::SocketPool;
+use steerdns_server::EarlyServeTimer;
 use steerdns_server::config::initial_config::load_initial_config;
 use steerdns_server::config::load::make_loader;
 use steerdns_server::handover::environment::find_program_path;
 use steerdns_server::handover::launcher::run_launcher;
 use steerdns_server::handover::new_process::PredecessorProcess;
 use steerdns_server::handover::old_process::SuccessorProcess;
-use steerdns_server::listeners::early_serve::EarlyServeTimer;
 use steerdns_server::listeners::xdp::withhold_capabilities;
 use steerdns_server::{ConfigLoadFn, Server, StartError, start_with_early_server};
 

@@ -1,19 +1,20 @@
 //! The shared handles that most server tasks need.
 
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use tokio::sync::watch;
 
-use crate::admin::audit_log::AuditLog;
-use crate::config::git_sync::GitSyncHandle;
-use crate::dynamic_update::committer::UpdateCommitter;
+use crate::audit_log::AuditLog;
 use crate::history::HistoryWriter;
-use crate::publishing::requests::PublisherSender;
+use crate::journal::committer::UpdateCommitter;
+use crate::requests::PublisherSender;
+use crate::requests::git_sync::GitSyncHandle;
 use crate::state_writer::StateWriter;
 use crate::stats::ServerStats;
-use crate::traffic::balancer::SharedQuality;
 use steerdns_core::authority::snapshot::SnapshotCell;
+use steerdns_core::base::lock::lock_ignore_poison;
+use steerdns_core::health::quality::QualityMonitor;
 use steerdns_net::socket_pool::SocketPool;
 
 /// Handles that most server tasks need. Each is cheap to clone, and none owns a task. A task that needs only
@@ -41,4 +42,12 @@ pub(crate) struct ServerContext {
     pub(crate) state_writer: Arc<StateWriter>,
     /// Becomes `true` when the server shuts down.
     pub(crate) shutdown: watch::Receiver<bool>,
+}
+
+/// Latencies and loads measured by probes or reported by nodes. The balancer reads them once per second.
+pub(crate) type SharedQuality = Arc<Mutex<QualityMonitor>>;
+
+/// Locks the shared latency, loss and load measurements of the nodes, ignoring mutex poisoning.
+pub(crate) fn lock_quality(quality: &SharedQuality) -> std::sync::MutexGuard<'_, QualityMonitor> {
+    lock_ignore_poison(quality)
 }

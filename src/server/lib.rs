@@ -9,55 +9,68 @@
 //! The prober and the publishing task run on dedicated threads so that nothing delays a health status change.
 //! Most other tasks share the threads named `control`.
 //!
+//! The table lists the modules from the highest layer down. A module imports only from rows below its own.
+//!
 //! | module | purpose |
 //! | --- | --- |
-//! | `start`, `lifecycle` | start a server; inspect and stop a running one |
 //! | `handover` | replaces the process with a new one without losing queries |
+//! | `start` | binds the sockets, restores the state and starts the tasks; serves static names during a slow load |
+//! | `admin`, `lifecycle` | the admin listener and the control socket; inspect and stop a running server |
+//! | `handle`, `publishing` | executes operator requests; the publishing task and its event log |
+//! | `config` | initial load, reloads, file watching, git sync, rollbacks, background work after a load |
+//! | `listeners` | DNS sockets and threads (plain, TLS, XDP), bind errors, the slow path, the cookie secret, query logging |
+//! | `alerts`, `eviction` | send notifications; run the hooks that disconnect the clients of drained or failed nodes |
+//! | `dnssec`, `dynamic_update`, `traffic` | zone keys and presigning; record changes; the prober, drills and load balancing |
+//! | `fleet` | shares overrides, records, verdicts and alerts with the other nameservers of the zones |
+//! | `inventory`, `series`, `transfers` | fetch the lists of nodes; sample the counters for graphs; serve secondaries |
 //! | `context` | the handles that most tasks need |
-//! | `config` | initial load, reloads, file watching, git sync, rollbacks, the removal guard, background work after a load |
-//! | `listeners` | DNS sockets and threads (plain, TLS, XDP), bind errors, the slow path, early serving, the cookie secret, query logging |
-//! | `publishing` | the publishing task, its request channel, the handle for operator requests, the event log |
-//! | `traffic` | the prober, overrides, drills, manual failback, and balancing by latency and load |
-//! | `dynamic_update` | record changes: dynamic zones and ACME challenges |
-//! | `transfers` | zone versions for secondaries (at most one per second), NOTIFY, and serial monitoring |
-//! | `dnssec` | zone keys, presigning, and the DS records at parent zones |
-//! | `fleet` | shares overrides, verdicts and alerts with the other nameservers of the zones |
-//! | `alerts` | decides which alerts fire, and sends notifications |
-//! | `eviction` | runs the hooks that disconnect the clients of drained or failed nodes |
-//! | `inventory` | fetches the lists of nodes from the clusters' inventories |
-//! | `admin` | the admin listener, the control socket, the audit log, withdrawals, and the world map |
-//! | `history` | records outages, traffic moves, changes and notifications in the state directory, for reports |
-//! | `series` | samples the counters for the dashboard's graphs and the clusters' shares of traffic |
-//! | `stats` | counters and measurements for `/metrics` and `/status`, and the state of `/readyz` |
-//! | `backup` | saves the configuration and state to an archive, and restores them |
-//! | `state_writer`, `write_permit` | write the state directory, and release it to another process |
+//! | `journal`, `handover_tracker` | commits changes to dynamic records; accepts `replace` and reports its outcome |
+//! | `audit_log` | records who changed what |
+//! | `requests` | the channels to the publishing task and the git sync thread |
+//! | `history`, `overrides`, `removal_guard` | the history for reports; overrides and manual failback; destructive reloads |
+//! | `alert_inputs`, `state_writer` | what alerting needs from a reload; writes the state directory |
 //! | `process` | threads, privileges, resource limits, process metrics, the clock check, and the status line |
-
-mod alerts;
-pub mod backup;
-pub mod config;
-pub mod dnssec;
-pub mod traffic;
-mod transfers;
+//! | `backup`, `stats` | saves and restores archives; the metrics and shared state behind `/metrics`, `/status` and `/readyz` |
+//! | `error`, `identity`, `write_permit` | shared errors; the server's name and credentials; releases the state directory |
 
 mod admin;
+mod alert_inputs;
+mod alerts;
+mod audit_log;
+pub mod backup;
+pub mod config;
 mod context;
+pub mod dnssec;
 pub mod dynamic_update;
+mod error;
 mod eviction;
-pub mod fleet;
+mod fleet;
+mod handle;
 pub mod handover;
+mod handover_tracker;
 pub mod history;
+pub mod identity;
 mod inventory;
+mod journal;
 mod lifecycle;
 pub mod listeners;
+pub mod overrides;
 pub mod process;
 mod publishing;
+mod removal_guard;
+mod requests;
 mod series;
 mod start;
 mod state_writer;
 pub mod stats;
+mod traffic;
+mod transfers;
 mod write_permit;
 
+pub use config::load::ConfigLoadFn;
+pub use error::StartError;
+pub use handle::ServerHandle;
+pub use handle::drills::DRILL_POLL_INTERVAL;
 pub use lifecycle::Server;
-pub use publishing::handle::ServerHandle;
-pub use start::{ConfigLoadFn, StartError, start_server, start_with_early_server};
+pub use start::early_serve::{EarlyServeTimer, EarlyServer};
+pub use start::{start_server, start_with_early_server};

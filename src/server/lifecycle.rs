@@ -1,19 +1,18 @@
 //! The running server: access to its state, liveness checks, and orderly shutdown.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
-use std::sync::mpsc as std_mpsc;
+use std::sync::{Arc, mpsc as std_mpsc};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
 
-use crate::config::git_sync::GitSyncCommand;
+use crate::handle::ServerHandle;
 use crate::history::recorder::RecorderHandle;
 use crate::listeners::query_service::QueryService;
 use crate::process::status_line::format_status_line;
-use crate::publishing::handle::ServerHandle;
+use crate::requests::git_sync::GitSyncCommand;
 use crate::state_writer::StateWriter;
 use steerdns_config::server::ServerConfig;
 use steerdns_core::authority::snapshot::SnapshotCell;
@@ -65,7 +64,7 @@ impl Server {
 
     /// Returns the addresses of the HTTPS listener.
     pub fn https_addresses(&self) -> &[SocketAddr] {
-        self.handle.context.stats.https_addresses()
+        self.handle.context.stats.state.https_addresses()
     }
 
     /// Returns the server's listening sockets.
@@ -115,7 +114,7 @@ impl Server {
     /// Makes `/readyz` fail until the process exits, so that routers and load balancers stop sending queries
     /// here. The server keeps answering.
     pub fn mark_shutting_down(&self) {
-        self.handle.context.stats.readiness().update(Lifecycle::start_shutdown);
+        self.handle.context.stats.state.readiness.update(Lifecycle::start_shutdown);
     }
 
     /// Returns a one-line summary for systemd's status display: how many zones are served, how many health

@@ -15,11 +15,11 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, mpsc};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use crate::alerts::unix_now;
-use crate::publishing::requests::SHUTTING_DOWN;
+use crate::error::SHUTTING_DOWN;
 use crate::stats::ServerStats;
 use crate::write_permit::WritePermit;
 use steerdns_core::base::lock::lock_ignore_poison;
+use steerdns_io::clock::unix_now;
 
 /// Initial and maximum delay before retrying a failed write. The delay doubles after each failure.
 const RETRY_BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(10));
@@ -217,7 +217,7 @@ fn attempt_write(name: &'static str, file: &mut PendingWrite, stats: &ServerStat
     let result = (file.write)();
     match &result {
         Ok(()) => {
-            if stats.write_errors().record_success(name, file.queued_at) {
+            if stats.state.write_errors.record_success(name, file.queued_at) {
                 tracing::info!(
                     target: "steerdns::server::keeping",
                     "wrote `{name}` successfully after earlier failures"
@@ -225,7 +225,7 @@ fn attempt_write(name: &'static str, file: &mut PendingWrite, stats: &ServerStat
             }
         }
         Err(error) => {
-            if stats.write_errors().record_failure(name, error, unix_now()) {
+            if stats.state.write_errors.record_failure(name, error, unix_now()) {
                 tracing::error!(
                     target: "steerdns::server::keeping",
                     "failed to write `{name}`: {error}; unsaved changes will be lost if the server restarts \
@@ -262,14 +262,14 @@ mod tests {
             if failures >= 0 { Err("no space left".into()) } else { Ok(()) }
         };
         assert_eq!(writer.write_blocking("a.json", write), Err("no space left".into()));
-        let faults = stats.write_errors().faults();
+        let faults = stats.state.write_errors.faults();
         assert_eq!((&*faults[0].file, &*faults[0].reason), ("a.json", "no space left"));
-        assert!(stats.write_errors().is_change_unsaved("a.json", started_at));
+        assert!(stats.state.write_errors.is_change_unsaved("a.json", started_at));
         (0..2).for_each(|_| attempt_rx.recv().unwrap());
         writer.shutdown();
         assert!(
-            stats.write_errors().faults().is_empty()
-                && !stats.write_errors().is_change_unsaved("a.json", started_at)
+            stats.state.write_errors.faults().is_empty()
+                && !stats.state.write_errors.is_change_unsaved("a.json", started_at)
         );
     }
 

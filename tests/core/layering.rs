@@ -50,7 +50,29 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
             &["inventory"],
         ],
     ),
-    ("server", &[&["backup", "stats"], &[""]]),
+    (
+        "server",
+        &[
+            &["error", "identity", "write_permit"],
+            &["backup", "stats"],
+            &["process"],
+            &["alert_inputs", "state_writer"],
+            &["history", "overrides", "removal_guard"],
+            &["requests"],
+            &["audit_log"],
+            &["handover_tracker", "journal"],
+            &["context"],
+            &["inventory", "series", "transfers"],
+            &["fleet"],
+            &["alerts", "dnssec", "dynamic_update", "eviction", "traffic"],
+            &["listeners"],
+            &["config"],
+            &["handle", "publishing"],
+            &["admin", "lifecycle"],
+            &["start"],
+            &["handover"],
+        ],
+    ),
 ];
 
 /// Dependencies that only some modules of a crate may use, by their path below `src`. The manifests decide

@@ -16,7 +16,7 @@ use steerdns_io::admin::requests::RemoveServerRequest;
 use steerdns_io::fleet::credentials::FleetCredentials;
 use steerdns_io::load;
 use steerdns_io::state;
-use steerdns_server::fleet::read_credentials;
+use steerdns_server::identity::read_credentials;
 
 /// The default port for connections between the servers of a fleet.
 const DEFAULT_FLEET_PORT: u16 = 7946;

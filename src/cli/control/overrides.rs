@@ -15,7 +15,7 @@ use steerdns_config::text::duration;
 use steerdns_core::observability::alert::message::humanize_rfc3339;
 use steerdns_core::observability::status::DrainProgress;
 use steerdns_io::admin::requests::{ClearOverrideRequest, OverrideRequest};
-use steerdns_server::traffic::overrides::{CONFIRMATION_HINT, format_time_remaining};
+use steerdns_server::overrides::{CONFIRMATION_HINT, format_time_remaining};
 
 /// Sets an override.
 #[derive(Debug, clap::Args)]

@@ -21,7 +21,7 @@ use steerdns_core::health::overrides::NodeSelector;
 use steerdns_core::steering::slots::SLOTS;
 use steerdns_io::admin::requests::{DrillRequest, StopDrillRequest, to_query_string};
 use steerdns_io::admin::responses::{DrillDescription, DrillState, DrillStatus, DrillTestQuery};
-use steerdns_server::traffic::drill_requests::DRILL_POLL_INTERVAL;
+use steerdns_server::DRILL_POLL_INTERVAL;
 
 /// A drill on the running server.
 #[derive(Debug, clap::Args)]

@@ -10,14 +10,14 @@ use serde_json::Value;
 use super::activity::ActivityCache;
 use super::withdrawal::{announce_server, withdraw_server};
 use super::world_map::WorldMapBuilder;
-use crate::context::ServerContext;
+use crate::context::{ServerContext, SharedQuality, lock_quality};
+use crate::error::shutting_down;
 use crate::fleet::histories::read_local_page;
+use crate::handle::ServerHandle;
+use crate::handle::drills::{start_drill, stop_drill};
 use crate::process;
-use crate::publishing::handle::ServerHandle;
-use crate::publishing::requests::{PublisherRequest, shutting_down};
+use crate::requests::PublisherRequest;
 use crate::stats::status;
-use crate::traffic::balancer::{SharedQuality, lock_quality};
-use crate::traffic::drill_requests::{start_drill, stop_drill};
 use steerdns_config::clusters::selectors::resolve_selector;
 use steerdns_config::server::ServerConfig;
 use steerdns_core::authority::impact::coverage_map::CoverageMap;
@@ -143,7 +143,7 @@ impl AdminBackend for ServerBackend {
     /// Fails during the first health checks after startup, while an operator has withdrawn this nameserver,
     /// and during the delay before a shutdown.
     fn check_ready(&self) -> Result<(), AdminError> {
-        match self.context.stats.readiness().failure_cause(&self.context.snapshot_cell.load()) {
+        match self.context.stats.state.readiness.failure_cause(&self.context.snapshot_cell.load()) {
             Some(cause) => Err(AdminError::unavailable(format!("not ready: {cause}"))),
             None => Ok(()),
         }
@@ -180,7 +180,7 @@ impl AdminBackend for ServerBackend {
                 .map_err(|error| AdminError::not_found(error.to_string()))
         };
         let selector = target.map(resolve_target).transpose()?;
-        let mismatches = self.context.stats.segment_mismatches(&snapshot, Instant::now());
+        let mismatches = self.context.stats.state.segment_mismatches(&snapshot, Instant::now());
         Ok(status::target_statuses(&snapshot, &mismatches, selector.as_ref(), Instant::now()))
     }
 
@@ -193,8 +193,8 @@ impl AdminBackend for ServerBackend {
     /// Explains which DNS answer the client and name in `request` would get, and why.
     fn explain(&self, request: &ExplainRequest) -> Result<AnswerExplanation, AdminError> {
         let snapshot = arc_swap::Guard::into_inner(self.context.snapshot_cell.load());
-        let sources = self.context.stats.geo_sources();
-        let paths = self.context.stats.cluster_paths(&snapshot.plan);
+        let sources = self.context.stats.state.geo_sources();
+        let paths = self.context.stats.state.cluster_paths(&snapshot.plan);
         request
             .explain(&snapshot, |address| sources.lookup_vicinity(address), &paths, Instant::now())
             .map_err(AdminError::not_found)

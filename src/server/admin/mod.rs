@@ -2,7 +2,6 @@
 #![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
 mod activity;
-pub(crate) mod audit_log;
 pub(crate) mod backend;
 mod withdrawal;
 pub(crate) mod world_map;
@@ -17,17 +16,17 @@ use tokio::runtime::Runtime;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 
-use crate::alerts::unix_now;
 use crate::context::ServerContext;
+use crate::error::StartError;
+use crate::handle::ServerHandle;
 use crate::listeners::bind_policy::is_first_start;
 use crate::listeners::format_bind_error;
-use crate::publishing::handle::ServerHandle;
-use crate::start::StartError;
 use crate::stats::ServerStats;
 use steerdns_config::server::ServerConfig;
 use steerdns_io::admin::backend::SharedBackend;
 use steerdns_io::admin::control::{self, ControlBindError, SOCKET_FILE};
 use steerdns_io::admin::http;
+use steerdns_io::clock::unix_now;
 use steerdns_net::socket_pool::SocketPool;
 
 /// Gets the socket of the admin listener from `sockets`, if one is configured. An error is fatal only on the
@@ -44,7 +43,7 @@ pub(crate) fn bind_admin_listener(
         Err(message) if is_first_start(config) => Err(StartError(message)),
         Err(message) => {
             tracing::error!(target: "steerdns::server::desks", "skipped the admin listener: {message}");
-            stats.listeners().record_closed(message.into(), unix_now());
+            stats.state.listeners.record_closed(message.into(), unix_now());
             Ok(None)
         }
     }
@@ -109,7 +108,7 @@ pub(crate) fn start_control_socket(
                 None => "commands are unavailable because `[admin]` is not configured".into(),
             };
             tracing::error!(target: "steerdns::server::desks", "{message}; state will not be saved across restarts, and {fallback}");
-            stats.write_errors().record_failure(SOCKET_FILE, &message, unix_now());
+            stats.state.write_errors.record_failure(SOCKET_FILE, &message, unix_now());
             None
         }
     };
@@ -126,7 +125,7 @@ pub(crate) fn start_control_socket(
             }
             bound = control::bind(&path).await.ok();
         };
-        if stats.write_errors().record_success(SOCKET_FILE, Instant::now()) {
+        if stats.state.write_errors.record_success(SOCKET_FILE, Instant::now()) {
             tracing::info!(target: "steerdns::server::desks", "the control socket `{}` is now available", path.display());
         }
         handover.keep_control_listener(listener.as_fd());

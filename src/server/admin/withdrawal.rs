@@ -5,8 +5,8 @@
 use std::sync::Arc;
 
 use crate::context::ServerContext;
-use crate::publishing::requests::shutting_down;
-use crate::traffic::overrides::sanitize_line;
+use crate::error::shutting_down;
+use crate::overrides::sanitize_line;
 use steerdns_core::observability::alert::message::format_rfc3339;
 use steerdns_core::observability::alert::withdrawal::Withdrawal;
 use steerdns_io::admin::backend::AuditContext;
@@ -29,7 +29,7 @@ pub(super) async fn withdraw_server(
     } else {
         tracing::warn!(target: "steerdns::server::desks", "{who} withdrew this nameserver ({why})");
         let withdrawal = Withdrawal { since: format_rfc3339(unix_now()), who, why };
-        context.stats.readiness().replace_withdrawal(Some(withdrawal));
+        context.stats.state.readiness.replace_withdrawal(Some(withdrawal));
         let outcome = "withdrew this nameserver; `/readyz` fails until you run `steerdns announce`";
         save_withdrawal(context, outcome).await
     };
@@ -44,7 +44,7 @@ pub(super) async fn announce_server(
     request: &WithdrawalRequest,
     audit: AuditContext,
 ) -> Result<String, AdminError> {
-    let outcome = if context.stats.readiness().replace_withdrawal(None).is_some() {
+    let outcome = if context.stats.state.readiness.replace_withdrawal(None).is_some() {
         let who = sanitize_line(&request.who);
         tracing::info!(target: "steerdns::server::desks", "{who} announced this nameserver again");
         "this nameserver is no longer withdrawn"
@@ -62,7 +62,7 @@ async fn save_withdrawal(context: &ServerContext, outcome: &str) -> Result<Strin
     let (stats, state_dir) = (Arc::clone(&context.stats), context.state_dir.clone());
     // Read the state at the time of writing, so that concurrent requests cannot leave an outdated file.
     let write = move || {
-        let withdrawal = stats.readiness().withdrawal();
+        let withdrawal = stats.state.readiness.withdrawal();
         state::write_withdrawal(&state_dir, withdrawal.as_ref()).map_err(|error| error.to_string())
     };
     let state_writer = Arc::clone(&context.state_writer);

@@ -6,7 +6,6 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, TryLockError};
 use std::time::{Duration, Instant};
 
-use crate::alerts::unix_now;
 use crate::stats::ServerStats;
 use steerdns_core::authority::impact::client_locations::{AreaPopulation, ClientLocations};
 use steerdns_core::authority::impact::coverage_map::CoverageMap;
@@ -17,6 +16,7 @@ use steerdns_core::dns::wire::name::Name;
 use steerdns_core::topology::cluster::IpFamily;
 use steerdns_io::admin::error::AdminError;
 use steerdns_io::admin::requests::MapRequest;
+use steerdns_io::clock::unix_now;
 
 /// How long client locations stay in memory after the last request. With a City database they take tens of
 /// MB.
@@ -81,7 +81,8 @@ impl WorldMapBuilder {
         let route = find_route(&snapshot, request.service.as_deref(), family)?;
         let RouteClients { locations, clients, is_country_level } =
             self.load_route_clients(&snapshot, route).map_err(AdminError::conflict)?;
-        let recent_queries = self.stats.recent_client_networks(QUERY_WINDOW_MINUTES, unix_now().as_secs());
+        let recent_queries =
+            self.stats.metrics.recent_client_networks(QUERY_WINDOW_MINUTES, unix_now().as_secs());
         let map = CoverageMap::new(&snapshot, route, &locations, &clients, recent_queries.into_iter());
         Ok(if is_country_level { map.with_country_only_hint() } else { map })
     }
@@ -93,7 +94,7 @@ impl WorldMapBuilder {
         let plan = &snapshot.plan;
         if cache.as_ref().is_none_or(|cache| !cache.plan.is_from_same_load(plan)) {
             *cache = None;
-            let sources = self.stats.geo_sources();
+            let sources = self.stats.state.geo_sources();
             let is_country_level = sources.uses_country_table();
             let locations = sources.client_locations().map(Arc::new);
             let (plan, clients_by_map) = (Arc::clone(plan), HashMap::new());

@@ -20,16 +20,13 @@ use std::time::{Duration, Instant};
 use serde_json::json;
 use tokio::sync::watch;
 
-pub(crate) use steerdns_io::clock::unix_now;
-
 use self::notifiers::NotifierSet;
+use crate::alert_inputs::AlertInputs;
 use crate::context::ServerContext;
 use crate::fleet::FleetHandle;
-use crate::fleet::identity::alert_server_name;
+use crate::process::threads::restart_on_panic;
 use crate::state_writer::StateWriter;
 use crate::stats::ServerStats;
-use steerdns_config::diagnostic::render;
-use steerdns_config::diagnostic::{Diagnostic, Severity};
 use steerdns_core::authority::snapshot::{Snapshot, SnapshotCell};
 use steerdns_core::fleet::gossip_entry::GossipPriority;
 use steerdns_core::fleet::notifications::{
@@ -40,23 +37,22 @@ use steerdns_core::observability::alert::batch::ConditionBatch;
 use steerdns_core::observability::alert::clock::clock_skew_condition;
 use steerdns_core::observability::alert::condition::AlertCondition;
 use steerdns_core::observability::alert::evaluate::{
-    ConfigErrorSummary, DatabaseBuildDate, HealthConditions, failed_expectation_condition,
-    probe_lag_condition, rejected_reload_condition, stale_database_conditions, stale_measurement_conditions,
+    HealthConditions, failed_expectation_condition, probe_lag_condition, rejected_reload_condition,
+    stale_database_conditions, stale_measurement_conditions,
 };
 use steerdns_core::observability::alert::expiry::{
     certificate_expiry_conditions, override_expiry_conditions,
 };
 use steerdns_core::observability::alert::file_faults::{
-    FileFault, listener_certificate_condition, lost_state_conditions, unusable_source_conditions,
+    listener_certificate_condition, lost_state_conditions, unusable_source_conditions,
     unwritable_state_condition,
 };
 use steerdns_core::observability::alert::flapping::FlapMonitor;
 use steerdns_core::observability::alert::git_sync::repository_conditions;
-use steerdns_core::observability::alert::large_removal::{LargeRemoval, removal_conditions};
+use steerdns_core::observability::alert::large_removal::removal_conditions;
 use steerdns_core::observability::alert::manager::AlertManager;
 use steerdns_core::observability::alert::masked::MaskedNameMonitor;
 use steerdns_core::observability::alert::notification::{Alert, AlertEvent, Notification};
-use steerdns_core::observability::alert::receiver::AlertingConfig;
 use steerdns_core::observability::alert::secondaries::{
     RestoredSecondaryAlerts, lagging_secondary_conditions, old_tls_conditions,
 };
@@ -66,102 +62,20 @@ use steerdns_core::observability::alert::timing::AlertTiming;
 use steerdns_core::observability::alert::traffic_share::add_traffic_shares;
 use steerdns_core::observability::alert::unlocated::UnlocatedMonitor;
 use steerdns_core::observability::alert::withdrawal::long_withdrawal_condition;
-use steerdns_core::observability::eviction::hook::EvictionHook;
 use steerdns_io::admin::events::EventKind;
-use steerdns_io::clock::read_clocks;
-use steerdns_io::load::LoadedConfig;
+use steerdns_io::clock::{read_clocks, unix_now};
 use steerdns_io::state::{self, ALERTS_FILE, StoredAlerts};
 use steerdns_net::listen::is_address_assigned;
 
 /// How often alert conditions are evaluated. A problem that ends sooner needs no alert.
 const EVAL_INTERVAL: Duration = Duration::from_millis(500);
-/// Delay before alerting restarts after a panic.
-const RESTART_DELAY: Duration = Duration::from_secs(1);
-
-/// The data that alerting and eviction need in addition to the snapshot.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct AlertInputs {
-    /// Receivers and timing.
-    pub(crate) config: AlertingConfig,
-    /// The eviction hooks.
-    pub(crate) eviction_hooks: Vec<Arc<EvictionHook>>,
-    /// The configured GeoIP databases, with their build dates.
-    pub(crate) databases: Vec<DatabaseBuildDate>,
-    /// The name of this server.
-    pub(crate) server_name: Arc<str>,
-    /// The last rejected reload, unless a successful one followed.
-    pub(crate) rejected_reload: Option<ConfigErrorSummary>,
-    /// GeoIP databases, geofeeds and RTT tables that are unusable. Their last good versions are used instead.
-    pub(crate) unusable_sources: Vec<FileFault>,
-    /// Expectations that the active configuration violates.
-    pub(crate) failed_expectations: Option<ConfigErrorSummary>,
-    /// The services and addresses that the active configuration removed, if the change was destructive.
-    pub(crate) applied_removals: Option<LargeRemoval>,
-    /// The services and addresses that a configuration awaiting operator confirmation would remove.
-    pub(crate) pending_removals: Option<LargeRemoval>,
-}
-
-impl AlertInputs {
-    /// Collects what alerting needs from a newly activated configuration: the alert settings, GeoIP
-    /// databases, unusable files and failed expectations (the operator's assertions about how clients are
-    /// routed).
-    pub(crate) fn from_config(loaded: &LoadedConfig) -> AlertInputs {
-        AlertInputs {
-            config: loaded.alerts.clone(),
-            eviction_hooks: loaded.eviction_hooks.clone(),
-            databases: loaded.databases.clone(),
-            server_name: alert_server_name(&loaded.server),
-            rejected_reload: None,
-            unusable_sources: loaded.unusable_files.clone(),
-            failed_expectations: summarize_errors(&loaded.expectations.failures, unix_now()),
-            applied_removals: None,
-            pending_removals: None,
-        }
-    }
-
-    /// Returns these alerting inputs, updated to report that a reload is waiting for operator confirmation
-    /// because it removes many services or addresses (`removals`).
-    pub(crate) fn with_pending_removals(self, removals: LargeRemoval) -> AlertInputs {
-        let since = self.pending_removals.as_ref().map_or(removals.since, |previous| previous.since);
-        AlertInputs {
-            pending_removals: Some(LargeRemoval { since, ..removals }),
-            rejected_reload: None,
-            ..self
-        }
-    }
-
-    /// Returns a copy of these inputs that reports a reload rejected with `diagnostics`, instead of any
-    /// reload awaiting confirmation. Consecutive rejections keep the time of the first. `now` is Unix time.
-    pub(crate) fn with_rejected_reload(&self, diagnostics: &[Diagnostic], now: Duration) -> AlertInputs {
-        let since = self.rejected_reload.as_ref().map_or(now, |previous| previous.since);
-        AlertInputs {
-            rejected_reload: summarize_errors(diagnostics, since),
-            pending_removals: None,
-            ..self.clone()
-        }
-    }
-}
-
-/// Summarizes configuration errors for an alert as the first error and the number of others, or returns
-/// `None` if there are no errors. `since` is the Unix time at which the problem began.
-fn summarize_errors(diagnostics: &[Diagnostic], since: Duration) -> Option<ConfigErrorSummary> {
-    let errors = || diagnostics.iter().filter(|diagnostic| diagnostic.severity == Severity::Error);
-    let first =
-        render::render_diagnostics(std::slice::from_ref(errors().next()?), render::DiagnosticFormat::Short);
-    Some(ConfigErrorSummary {
-        since,
-        first_error: first.trim_end().to_owned(),
-        other_error_count: errors().count() - 1,
-    })
-}
-
 /// Restores the alerts reported before a restart, so that the first `/status` response includes them.
 /// [`supervise_alerting`] restores its own copy.
 pub(crate) fn restore_alert_status(state_dir: &Path, stats: &ServerStats) {
     let stored = state::read_alerts(state_dir).unwrap_or_default();
     let mut manager = AlertManager::new(AlertTiming::default());
     manager.restore(stored.reported, unix_now());
-    stats.alerts().set_stages(manager.stages());
+    stats.state.alerts.set_stages(manager.stages());
 }
 
 /// Runs alerting until shutdown, restarting it after a panic.
@@ -173,27 +87,6 @@ pub(crate) async fn supervise_alerting(
     let shutdown = context.shutdown.clone();
     restart_on_panic("alerting", || run_alerting(context.clone(), fleet.clone(), inputs.clone()), shutdown)
         .await;
-}
-
-/// Runs the task called `name` until shutdown. If it panics, starts a new one, which restores its state from
-/// disk.
-pub(crate) async fn restart_on_panic<Task>(
-    name: &str,
-    mut make_task: impl FnMut() -> Task,
-    mut shutdown: watch::Receiver<bool>,
-) where
-    Task: Future<Output = ()> + Send + 'static,
-{
-    while tokio::spawn(make_task()).await.is_err() {
-        tracing::error!(
-            target: "steerdns::server::alerting",
-            "the {name} task crashed and will be restarted; this is a bug"
-        );
-        tokio::select! {
-            () = tokio::time::sleep(RESTART_DELAY) => {}
-            _ = shutdown.wait_for(|shutdown| *shutdown) => return,
-        }
-    }
 }
 
 /// Evaluates alert conditions, sends due notifications and persists alert state, until shutdown.
@@ -214,7 +107,7 @@ async fn run_alerting(
     let mut manager = AlertManager::new(inputs.config.timing);
     let mut flapping = FlapMonitor::from_stored(&stored.reported, Instant::now());
     let mut restored_conditions = RestoredSecondaryAlerts::from_stored(&stored.reported, Instant::now());
-    let current_alerts = Arc::clone(stats.alerts());
+    let current_alerts = Arc::clone(&stats.state.alerts);
     let mut notifiers = NotifierSet::new(Arc::clone(&current_alerts), history_writer);
     notifiers.reconfigure(&inputs);
     notifiers.restore_failures(&stored);
@@ -246,9 +139,9 @@ async fn run_alerting(
             let snapshot = arc_swap::Guard::into_inner(snapshot_cell.load());
             let mut server_wide =
                 collect_server_conditions(&snapshot_cell, &stats, &inputs, &mut slow_path_monitor, now);
-            server_wide.extend(unlocated.update(stats.answer_counts(), Instant::now(), now));
+            server_wide.extend(unlocated.update(stats.metrics.answer_counts(), Instant::now(), now));
             server_wide.extend(masked.update(&snapshot, Instant::now(), now));
-            server_wide.extend(stats.segment_mismatches(&snapshot, Instant::now()).conditions(now));
+            server_wide.extend(stats.state.segment_mismatches(&snapshot, Instant::now()).conditions(now));
             server_wide.extend(fleet.alert_conditions(now));
             server_wide.extend(notifiers.failure_conditions(now));
             server_wide.extend(restored_conditions.active_conditions(
@@ -314,12 +207,13 @@ fn collect_server_conditions(
     now: Duration,
 ) -> Vec<AlertCondition> {
     let mut conditions = Vec::new();
-    conditions.extend(probe_lag_condition(stats.probe_lag(Instant::now()), now));
+    conditions.extend(probe_lag_condition(stats.state.probe_lag(Instant::now()), now));
     conditions.extend(inputs.rejected_reload.as_ref().map(rejected_reload_condition));
     conditions.extend(inputs.failed_expectations.as_ref().map(failed_expectation_condition));
     conditions.extend(removal_conditions(inputs.applied_removals.as_ref(), inputs.pending_removals.as_ref()));
-    conditions
-        .extend(stats.repository_state().iter().flat_map(|git_status| repository_conditions(git_status)));
+    conditions.extend(
+        stats.state.repository_state().iter().flat_map(|git_status| repository_conditions(git_status)),
+    );
     conditions.extend(stale_database_conditions(&inputs.databases, inputs.config.max_database_age, now));
     conditions.extend(stale_measurement_conditions(
         &snapshot_cell.load().plan,
@@ -327,25 +221,25 @@ fn collect_server_conditions(
         now,
     ));
     conditions.extend(unusable_source_conditions(&inputs.unusable_sources));
-    conditions.extend(stats.inventories().alert_conditions(&snapshot_cell.load(), Instant::now(), now));
-    conditions.extend(stats.evictions().alert_conditions());
-    conditions.extend(unwritable_state_condition(&stats.write_errors().faults()));
-    conditions.extend(lost_state_conditions(&stats.corrupt_state_files()));
-    conditions.extend(signing_conditions(&stats.zone_faults()));
-    let certificate = stats.certificate();
+    conditions.extend(stats.state.inventories.alert_conditions(&snapshot_cell.load(), Instant::now(), now));
+    conditions.extend(stats.metrics.evictions.alert_conditions());
+    conditions.extend(unwritable_state_condition(&stats.state.write_errors.faults()));
+    conditions.extend(lost_state_conditions(&stats.state.corrupt_state_files()));
+    conditions.extend(signing_conditions(&stats.state.zone_faults()));
+    let certificate = stats.state.certificate();
     conditions.extend(certificate.and_then(|cert| {
         listener_certificate_condition(cert.remaining_validity(), cert.validity_period(), now)
     }));
-    conditions.extend(stats.listeners().alert_conditions(is_address_assigned, now));
-    let withdrawal = stats.readiness().withdrawal();
+    conditions.extend(stats.state.listeners.alert_conditions(is_address_assigned, now));
+    let withdrawal = stats.state.readiness.withdrawal();
     conditions.extend(withdrawal.and_then(|withdrawal| long_withdrawal_condition(&withdrawal, now)));
-    conditions.extend(slow_path_monitor.update(stats.slow_path_rejections(), Instant::now(), now));
+    conditions.extend(slow_path_monitor.update(stats.metrics.slow_path_rejections(), Instant::now(), now));
     conditions.extend({
-        let (mut clocks, instant) = (stats.clock_monitor(), Instant::now());
+        let (mut clocks, instant) = (stats.state.clock_monitor(), Instant::now());
         clock_skew_condition(clocks.skew_secs(instant), clocks.lag_behind_files(instant, now), now)
     });
-    conditions.extend(lagging_secondary_conditions(&stats.lagging_secondaries(), Instant::now(), now));
-    conditions.extend(stats.updates().alert_conditions(Instant::now()));
+    conditions.extend(lagging_secondary_conditions(&stats.state.lagging_secondaries(), Instant::now(), now));
+    conditions.extend(stats.metrics.updates.alert_conditions(Instant::now()));
     conditions.extend(old_tls_conditions(&snapshot_cell.load(), Instant::now(), now));
     conditions
 }

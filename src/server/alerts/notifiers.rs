@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-use super::{AlertInputs, unix_now};
+use crate::alert_inputs::AlertInputs;
 use crate::history::{HistoryWriter, deliveries};
 use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::fleet::notifications::{NotifierQueues, QueueRevisions, QueuedNotifications};
@@ -17,6 +17,7 @@ use steerdns_core::observability::alert::condition::{AlertCondition, AlertKind, 
 use steerdns_core::observability::alert::notification::{Alert, Notification};
 use steerdns_core::observability::alert::receiver::DeliveryMethod;
 use steerdns_core::observability::alert::receiver_failures::{ReceiverFailureMonitor, is_about_destination};
+use steerdns_io::clock::unix_now;
 use steerdns_io::notifier::{
     self, DeliveryCallback, DeliveryError, DeliveryPayload, DeliveryQueue, NotifyDestination,
 };

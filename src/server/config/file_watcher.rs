@@ -4,15 +4,14 @@
 //! file system, as well as replaced symlinks within a path.
 #![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
-use std::sync::Arc;
-use std::sync::mpsc as std_mpsc;
+use std::sync::{Arc, mpsc as std_mpsc};
 use std::time::{Duration, Instant, SystemTime};
 
 use super::load::find_config_commit;
-use crate::admin::audit_log::AuditLog;
+use crate::audit_log::AuditLog;
+use crate::error::StartError;
 use crate::process::threads::spawn_background;
-use crate::publishing::requests::{PublisherRequest, PublisherSender};
-use crate::start::StartError;
+use crate::requests::{PublisherRequest, PublisherSender};
 use steerdns_config::server::{ReloadConfig, ServerConfig};
 use steerdns_io::load::file_stamps::FileStamps;
 

@@ -11,21 +11,18 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc as std_mpsc;
+use std::sync::{Arc, mpsc as std_mpsc};
 use std::time::{Duration, Instant};
 
 use serde_json::json;
 
 use super::git_pin::restore_commits;
-use crate::admin::audit_log::AuditLog;
-use crate::alerts::unix_now;
+use crate::audit_log::AuditLog;
 use crate::process::privileges;
-use crate::publishing::requests::{
-    ExpectationMode, OperatorConfirmation, PublisherRequest, PublisherSender, ReloadError, ReloadJob,
-    ReplySender,
-};
+use crate::removal_guard::OperatorConfirmation;
+use crate::requests::git_sync::{GitSyncCommand, GitSyncHandle};
+use crate::requests::{ExpectationMode, PublisherRequest, PublisherSender, ReloadError, ReloadJob};
 use crate::state_writer::StateWriter;
 use crate::stats::ServerStats;
 use steerdns_config::server::ServerConfig;
@@ -35,7 +32,7 @@ use steerdns_core::observability::alert::git_sync::{
 use steerdns_io::admin::backend::AuditActor;
 use steerdns_io::admin::error::{AdminError, AdminErrorKind};
 use steerdns_io::admin::events::EventKind;
-use steerdns_io::admin::requests::RollbackRequest;
+use steerdns_io::clock::unix_now;
 use steerdns_io::git::command::{GitError, GitLimits};
 use steerdns_io::git::mirror::GitMirror;
 use steerdns_io::state::{self, COMMITS_FILE, StoredCommits};
@@ -51,20 +48,6 @@ pub(crate) const INTERACTIVE_GIT_TIMEOUT: Duration = Duration::from_secs(30);
 const MAX_GOOD_COMMITS: usize = 20;
 /// Number of good commits whose working copies are retained, so that a rollback needs no network access.
 const MAX_WORKING_COPIES: usize = 5;
-
-/// A command for the git sync thread.
-#[derive(Debug)]
-pub(crate) enum GitSyncCommand {
-    /// Fetch the repository soon.
-    Poll,
-    /// Fetch the repository, and reply with which commit is active and why. Without an operator confirmation,
-    /// any fetch that started at or after the given time is sufficient.
-    Fetch(Instant, OperatorConfirmation, ReplySender),
-    /// Pin a commit, or resume following the branch.
-    Rollback(RollbackRequest, ReplySender),
-    /// Stop the thread, because the server is shutting down.
-    Shutdown,
-}
 
 /// Returns the local mirror of the configured git repository, if there is one.
 pub(crate) fn configured_mirror(config: &ServerConfig) -> Option<GitMirror> {
@@ -92,31 +75,6 @@ pub(crate) struct GitSync {
     /// Set to interrupt git for a rollback or for shutdown.
     interrupt: Arc<AtomicBool>,
     poll_pending: Arc<AtomicBool>,
-}
-
-/// Sends commands to the git sync thread.
-#[derive(Clone, Debug)]
-pub(crate) struct GitSyncHandle {
-    commands: std_mpsc::Sender<GitSyncCommand>,
-    interrupt: Arc<AtomicBool>,
-    /// Whether an [`GitSyncCommand::Poll`] is already queued. A second one would be redundant.
-    poll_pending: Arc<AtomicBool>,
-}
-
-impl GitSyncHandle {
-    /// Sends a command to the thread that syncs the configuration from git. A rollback or shutdown interrupts
-    /// a running git process.
-    pub(crate) fn send(&self, command: GitSyncCommand) {
-        match command {
-            GitSyncCommand::Poll if self.poll_pending.swap(true, Ordering::Relaxed) => return,
-            GitSyncCommand::Poll | GitSyncCommand::Fetch(..) => {}
-            GitSyncCommand::Rollback(..) | GitSyncCommand::Shutdown => {
-                self.interrupt.store(true, Ordering::Relaxed)
-            }
-        }
-        // If the thread has exited, the command is dropped along with its reply channel.
-        let _ = self.commands.send(command);
-    }
 }
 
 /// Why a commit was rejected.
@@ -319,7 +277,7 @@ impl GitSync {
     pub(crate) fn fetch_branch(&mut self, timeout: Duration) -> Option<Arc<str>> {
         let fetched = self.mirror.fetch(GitLimits { timeout, ..self.git_limit() });
         if !matches!(fetched, Err(GitError::Canceled)) {
-            self.stats.record_fetch(fetched.is_ok());
+            self.stats.metrics.record_fetch(fetched.is_ok());
         }
         match fetched {
             Ok(newest) => {
@@ -472,7 +430,7 @@ impl GitSync {
     /// Copies the git sync status (such as the active commit and any fetch error) into the server stats,
     /// where `/status` and the metrics read it.
     fn publish_status(&self) {
-        self.stats.set_repository_state(self.status.clone());
+        self.stats.state.set_repository_state(self.status.clone());
     }
 
     /// Adds an event about the git commit `commit` of the configuration to the server's event stream, with

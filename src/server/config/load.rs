@@ -6,10 +6,8 @@ use std::sync::mpsc::Sender;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use crate::alerts::unix_now;
 use crate::backup::last_good;
 use crate::process::privileges;
-use crate::start::ConfigLoadFn;
 use steerdns_config::diagnostic::{Diagnostic, Severity};
 use steerdns_config::read::parent_directory;
 use steerdns_config::server::ServerConfig;
@@ -17,11 +15,16 @@ use steerdns_core::authority::plan::Plan;
 use steerdns_core::authority::plan::input::GitCommit;
 use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::observability::alert::file_faults::FileFault;
+use steerdns_io::clock::unix_now;
 use steerdns_io::git::command::GitLimits;
 use steerdns_io::git::worktree;
 use steerdns_io::load::file_stamps::FileStamps;
 use steerdns_io::load::map_cache::MapCache;
 use steerdns_io::load::{ConfigLoader, TrackedLoad};
+
+/// Loads the entire configuration. Repository files come from the given working copy, or else from the active
+/// one. `demo` supplies its own loader.
+pub type ConfigLoadFn = Arc<dyn Fn(Option<&Path>) -> TrackedLoad + Send + Sync>;
 
 /// Timeout for looking up the commit. It is short because a load waits for it.
 const COMMIT_LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);

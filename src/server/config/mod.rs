@@ -7,5 +7,4 @@ pub mod initial_config;
 pub mod load;
 pub(crate) mod post_load;
 pub(crate) mod reload;
-pub(crate) mod removal_guard;
 pub(crate) mod rollback;

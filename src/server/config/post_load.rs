@@ -3,11 +3,11 @@
 
 use std::sync::Arc;
 
-use crate::admin::audit_log::AuditLog;
+use crate::audit_log::AuditLog;
 use crate::backup::last_good;
 use crate::process::memory::release_free_memory;
 use crate::process::threads::spawn_idle;
-use crate::publishing::requests::PublisherSender;
+use crate::requests::PublisherSender;
 use crate::state_writer::StateWriter;
 use crate::write_permit::WritePermit;
 use steerdns_config::server::ServerConfig;

@@ -14,34 +14,33 @@
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::sync::mpsc as std_mpsc;
+use std::sync::{Arc, mpsc as std_mpsc};
 use std::time::Instant;
 
 use serde_json::json;
 use tokio::sync::watch;
 
 use super::file_watcher::WatchedFiles;
-use super::git_sync::GitSyncCommand;
 use super::post_load::{LastGoodSource, spawn_post_load_work};
-use super::removal_guard::{RemovalCheck, RemovalGuard, check_probe_limits};
-use crate::alerts::{AlertInputs, unix_now};
+use crate::alert_inputs::AlertInputs;
 use crate::backup::last_good;
+use crate::config::load::ConfigLoadFn;
 use crate::context::ServerContext;
 use crate::dnssec::key_manager::KeyManager;
+use crate::error::SHUTTING_DOWN;
 use crate::listeners::cookie_secret::LocalCookieSecret;
 use crate::process::memory::release_free_memory;
 use crate::process::threads::spawn_background;
-use crate::publishing::requests::{
-    ExpectationMode, OperatorConfirmation, PublisherRequest, ReloadError, ReloadJob, ReloadReplySender,
-    ReloadReport, SHUTTING_DOWN,
+use crate::removal_guard::OperatorConfirmation;
+use crate::removal_guard::{RemovalCheck, RemovalGuard, check_probe_limits};
+use crate::requests::git_sync::GitSyncCommand;
+use crate::requests::{
+    ExpectationMode, PublisherRequest, ReloadError, ReloadJob, ReloadReplySender, ReloadReport,
 };
-use crate::start::ConfigLoadFn;
 use crate::state_writer::StateWriter;
 use crate::stats::ServerStats;
 use crate::transfers::zone_export::{SerialStore, build_zone_versions};
-use steerdns_config::diagnostic::render;
-use steerdns_config::diagnostic::{Diagnostic, Severity};
+use steerdns_config::diagnostic::{Diagnostic, Severity, render};
 use steerdns_config::server::ServerConfig;
 use steerdns_core::authority::impact::drained_nodes::RotationState;
 use steerdns_core::authority::impact::removals::format_names_with_verb;
@@ -52,6 +51,7 @@ use steerdns_core::health::overrides::NodeSelector;
 use steerdns_core::observability::alert::large_removal::LargeRemoval;
 use steerdns_io::admin::error::AdminError;
 use steerdns_io::admin::events::EventKind;
+use steerdns_io::clock::unix_now;
 use steerdns_io::load::emptied_files::FileEmptiness;
 use steerdns_io::load::file_stamps::FileStamps;
 use steerdns_io::load::geo_data::ActiveGeoSources;
@@ -315,7 +315,7 @@ impl ConfigReloader {
         let post_load_work =
             loaded.cache_update.take().filter(|_| confirmation != OperatorConfirmation::LastGood);
         loaded.unusable_files =
-            self.context.stats.set_unusable_files(std::mem::take(&mut loaded.unusable_files));
+            self.context.stats.state.set_unusable_files(std::mem::take(&mut loaded.unusable_files));
         let (old, new) = (&publisher.plan().inventory, &loaded.plan.inventory);
         // The configuration never contains the addresses that clusters added dynamically, or that an
         // inventory listed.
@@ -365,9 +365,9 @@ impl ConfigReloader {
         self.config_tx.send_replace(Arc::clone(&self.active_config));
         let LoadedConfig { mut plan, geo_data: geography, databases, .. } = loaded;
         let now = Instant::now();
-        self.context.stats.set_geo_sources(ActiveGeoSources::new(geography), databases);
-        self.context.stats.register_plan(&mut plan);
-        self.context.stats.record_reload(true, now);
+        self.context.stats.state.set_geo_sources(ActiveGeoSources::new(geography), databases);
+        self.context.stats.metrics.register_plan(&mut plan);
+        self.context.stats.metrics.record_reload(true, now);
         publisher.handle_event(PublisherEvent::PlanLoaded(Arc::new(plan)), now);
         spawn_post_load_work(
             post_load_work,
@@ -470,7 +470,7 @@ fn report_reload(
     if !changed.is_empty() {
         message += &format!("; restart required to apply changes to {}", changed.join(", "));
     }
-    stats.listeners().set_pending_restart(changed, unix_now());
+    stats.state.listeners.set_pending_restart(changed, unix_now());
     if let Some(destructive) = removals.destructive {
         message += &format!("\n{}", destructive.format_warning());
     }
@@ -521,7 +521,7 @@ fn rejection_error(message: String, diagnostics: &[Diagnostic]) -> ReloadError {
 /// Logs why a configuration reload was rejected, counts it, and adds it to the event stream. Returns the
 /// rendered `diagnostics` as the reply for the operator.
 fn report_rejected(diagnostics: &[Diagnostic], stats: &ServerStats) -> String {
-    stats.record_reload(false, Instant::now());
+    stats.metrics.record_reload(false, Instant::now());
     let diagnostics = render::render_diagnostics(diagnostics, render::DiagnosticFormat::Short);
     let message = format!(
         "reload failed; still running the last known good configuration:\n{}",

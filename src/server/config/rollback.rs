@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use super::git_sync::{CommitError, GitSync, INTERACTIVE_GIT_TIMEOUT, git_error_kind};
-use crate::alerts::unix_now;
-use crate::publishing::requests::ExpectationMode;
-use crate::traffic::overrides::sanitize_line;
+use crate::overrides::sanitize_line;
+use crate::requests::ExpectationMode;
 use steerdns_core::observability::alert::git_sync::{CommitPin, GitSyncState, short_commit_id};
 use steerdns_io::admin::error::AdminError;
 use steerdns_io::admin::events::EventKind;
 use steerdns_io::admin::requests::RollbackRequest;
+use steerdns_io::clock::unix_now;
 use steerdns_io::git::command::GitError;
 
 impl GitSync {

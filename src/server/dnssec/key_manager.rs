@@ -9,15 +9,14 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use super::parent_ds::ParentDsTracker;
-use crate::alerts::unix_now;
 use crate::context::ServerContext;
 use crate::fleet::FleetHandle;
-use crate::publishing::requests::PublisherRequest;
 use crate::stats::ServerStats;
 use steerdns_config::server::ServerConfig;
 use steerdns_config::text::wording::format_count;
 use steerdns_core::authority::plan::Plan;
 use steerdns_core::authority::plan::zones::ServedZone;
+use steerdns_core::authority::publisher::PublisherEvent;
 use steerdns_core::authority::snapshot::Snapshot;
 use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::dns::dnssec::key::{DnssecKey, DsDigest, KSK, ZSK};
@@ -28,6 +27,7 @@ use steerdns_core::dns::dnssec::signer::{SigningPolicy, SigningState, ZoneKey, Z
 use steerdns_core::dns::wire::name::Name;
 use steerdns_core::observability::alert::condition::AlertKind;
 use steerdns_core::observability::alert::signing::SigningFault;
+use steerdns_io::clock::unix_now;
 use steerdns_io::state::{
     KEYS_DIR, PrivateKeyFile, list_key_files, read_listed_zone_keys, remove_key, write_key,
 };
@@ -237,7 +237,8 @@ impl KeyManager {
     /// Records how far the system clock is behind the timestamps of files that previous runs wrote, so that
     /// new DNSSEC signatures stay valid for that much longer.
     pub(crate) fn update_clock_skew(&self, stats: &ServerStats) {
-        self.signatures.set_clock_lag(stats.clock_monitor().lag_behind_files(Instant::now(), unix_now()));
+        self.signatures
+            .set_clock_lag(stats.state.clock_monitor().lag_behind_files(Instant::now(), unix_now()));
     }
 
     /// Returns an error message if a key of the zone was created more than a day in the future. The system
@@ -247,7 +248,7 @@ impl KeyManager {
         let (now, keys) = (unix_now().as_secs(), self.zone_keys(origin).ok()?);
         let created_at = keys.iter().filter_map(|keys| keys.times.created).max()?;
         let is_plausible = || {
-            stats.clock_monitor().is_plausible_time(
+            stats.state.clock_monitor().is_plausible_time(
                 Duration::from_secs(created_at),
                 Instant::now(),
                 unix_now(),
@@ -363,7 +364,7 @@ pub(crate) async fn run_key_maintenance(manager: KeyManager, context: ServerCont
         let is_awaiting_keys = fleet.is_awaiting_keys();
         let snapshot = arc_swap::Guard::into_inner(snapshot_cell.load());
         if snapshot.plan.served_zones.iter().all(|zone| zone.dnssec.is_none()) {
-            stats.set_zone_faults(Vec::new());
+            stats.state.set_zone_faults(Vec::new());
             keyless_since.clear();
             if is_awaiting_keys {
                 fleet.complete_first_sync();
@@ -407,14 +408,16 @@ pub(crate) async fn run_key_maintenance(manager: KeyManager, context: ServerCont
             description: format!("DNSSEC keys for {zone} are unusable: {message}").into(),
             zone: zone.to_string().into(),
         });
-        stats.set_zone_faults(
+        stats.state.set_zone_faults(
             unusable
                 .chain(overdue)
                 .chain(manager.parent_ds.find_untrusted_zones(&signing, &snapshot.plan))
                 .collect(),
         );
         if signing.zones != snapshot.signing.zones {
-            requests.send(PublisherRequest::SigningKeys(Arc::clone(&snapshot.plan), Arc::new(signing))).await;
+            requests
+                .send_event(PublisherEvent::KeysChanged(Arc::clone(&snapshot.plan), Arc::new(signing)))
+                .await;
         }
     }
 }

@@ -12,7 +12,6 @@ use tokio::runtime::Builder;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
-use crate::alerts::unix_now;
 use steerdns_core::authority::plan::Plan;
 use steerdns_core::authority::plan::zones::ServedZone;
 use steerdns_core::authority::snapshot::Snapshot;
@@ -23,6 +22,7 @@ use steerdns_core::dns::wire::name::Name;
 use steerdns_core::observability::alert::condition::AlertKind;
 use steerdns_core::observability::alert::message::format_rfc3339;
 use steerdns_core::observability::alert::signing::SigningFault;
+use steerdns_io::clock::unix_now;
 use steerdns_io::probe::parent_ds::{DEFAULT_DS_TTL_SECS, lookup_parent_ds};
 use steerdns_io::state::{ParentDsExpiry, read_parent_ds, write_parent_ds};
 

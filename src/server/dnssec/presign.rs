@@ -10,9 +10,8 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
-use crate::alerts::unix_now;
+use crate::error::StartError;
 use crate::process::threads::spawn_background;
-use crate::start::StartError;
 use crate::stats::ServerStats;
 use steerdns_core::authority::plan::RouteRole;
 use steerdns_core::authority::snapshot::{Snapshot, SnapshotCell};
@@ -20,6 +19,7 @@ use steerdns_core::dns::dnssec::signer::{CoveredRrset, ZoneSigner};
 use steerdns_core::dns::wire::name::Name;
 use steerdns_core::dns::zone::record::rtype;
 use steerdns_core::topology::cluster::{AnswerCounterId, IpFamily};
+use steerdns_io::clock::unix_now;
 
 /// Maximum number of address signatures made in advance per snapshot, and of denial proofs per zone. This is
 /// a few seconds of work. With thousands of services there can be more address sets than this, few of which
@@ -93,7 +93,7 @@ fn routes_by_demand(
     last_counts: &mut HashMap<AnswerCounterId, u64>,
 ) -> Vec<usize> {
     let plan = &snapshot.plan;
-    let counts = stats.steered_counts();
+    let counts = stats.metrics.steered_counts();
     let delta = |id: &AnswerCounterId| {
         counts.get(id).copied().unwrap_or_default() - last_counts.get(id).copied().unwrap_or_default()
     };

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use crate::context::ServerContext;
 use crate::fleet::FleetHandle;
-use crate::publishing::requests::PublisherRequest;
+use steerdns_core::authority::publisher::PublisherEvent;
 use steerdns_core::dns::dynamic::catch_up::PeerProgress;
 
 /// How often the state of replication is polled.
@@ -28,7 +28,8 @@ pub(crate) async fn monitor_sync(shared: ServerContext, fleet: FleetHandle) {
         let plan = Arc::clone(&shared.snapshot_cell.load().plan);
         let is_waiting = shared
             .stats
-            .readiness()
+            .state
+            .readiness
             .update(|lifecycle| lifecycle.may_lack_records(&plan, &peers, Instant::now()));
         if is_waiting != was_waiting {
             was_waiting = is_waiting;
@@ -39,7 +40,7 @@ pub(crate) async fn monitor_sync(shared: ServerContext, fleet: FleetHandle) {
                      from the local copy"
                 );
             }
-            if !shared.requests.send(PublisherRequest::InitialSync(is_waiting)).await {
+            if !shared.requests.send_event(PublisherEvent::CatchingUp(is_waiting)).await {
                 return;
             }
         }

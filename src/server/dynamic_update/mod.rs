@@ -8,19 +8,13 @@
 //!
 //! | module | purpose |
 //! | --- | --- |
-//! | `committer` | applies changes in order, and batches all queued ones into one disk write |
-//! | `store` | the journal and its file |
 //! | `initial_sync` | waits for the fleet's records after a start or a partition |
 //! | `acme_challenges`, `records` | handle `steerdns challenge` and `steerdns records` |
-//! | `audit` | logs and audits changes and rejections |
 #![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
 mod acme_challenges;
-mod audit;
-pub(crate) mod committer;
 pub(crate) mod initial_sync;
 pub mod records;
-pub(crate) mod store;
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -28,9 +22,10 @@ use std::time::Instant;
 
 use serde_json::Value;
 
-use self::committer::{CommittedChange, PERSIST_FAILED};
 use crate::context::ServerContext;
 use crate::fleet::FleetHandle;
+use crate::journal::audit;
+use crate::journal::committer::{CommittedChange, PERSIST_FAILED};
 use crate::stats::updates::UpdateAttempt;
 use steerdns_config::text::wording::format_list;
 use steerdns_config::zonefile::rdata::is_valid_rdata;

@@ -18,15 +18,17 @@ use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::MissedTickBehavior;
 
 use self::report::report_event;
-use crate::alerts::{AlertInputs, restart_on_panic, unix_now};
+use crate::alert_inputs::AlertInputs;
 use crate::context::ServerContext;
 use crate::fleet::FleetHandle;
+use crate::process::threads::restart_on_panic;
 use steerdns_core::observability::eviction::claim::{EvictionClaims, EvictionKey, FleetEvictions};
 use steerdns_core::observability::eviction::manager::{
     EvictionError, EvictionEvent, EvictionManager, EvictionStep,
 };
 use steerdns_core::observability::eviction::request::EvictionRequest;
 use steerdns_core::observability::eviction::rotation::RotationReport;
+use steerdns_io::clock::unix_now;
 use steerdns_io::notifier::{self, DeliveryError};
 use steerdns_io::state::{self, EVICTIONS_FILE};
 
@@ -134,9 +136,13 @@ impl EvictionRunner {
         if let Some(fleet) = self.fleet.get() {
             fleet.update(|member, time| member.publish_rotation_report(self.manager.rotation_report(), time));
         }
-        self.context.stats.evictions().set_alert_conditions(self.manager.alert_conditions(now, unix_now()));
+        self.context
+            .stats
+            .metrics
+            .evictions
+            .set_alert_conditions(self.manager.alert_conditions(now, unix_now()));
         for hook in &inputs.eviction_hooks {
-            self.context.stats.evictions().register_hook(&hook.name);
+            self.context.stats.metrics.evictions.register_hook(&hook.name);
         }
         for event in &events {
             let EvictionEvent { request, step } = event;

@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use serde_json::json;
 
-use crate::alerts::unix_now;
 use crate::context::ServerContext;
 use crate::stats::evictions::EvictionOutcome;
 use steerdns_core::observability::eviction::claim::EvictionKey;
 use steerdns_core::observability::eviction::manager::{EvictionEvent, EvictionObstacle, EvictionStep};
 use steerdns_io::admin::backend::AuditActor;
 use steerdns_io::admin::events::EventKind;
+use steerdns_io::clock::unix_now;
 
 /// Logs one step of an eviction (a hook call that disconnects the clients of a drained or failed node) and
 /// adds it to the event stream. If the eviction has ended, counts it, and records it in the audit log if its
@@ -43,7 +43,7 @@ pub(super) fn report_event(context: &ServerContext, event: &EvictionEvent) {
         }
         _ => return,
     };
-    context.stats.evictions().record(hook, outcome);
+    context.stats.metrics.evictions.record(hook, outcome);
     if let Some(result) = result {
         let audit_log = Arc::clone(&context.audit_log);
         tokio::task::spawn_blocking(move || {

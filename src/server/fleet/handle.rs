@@ -5,7 +5,8 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use super::{Fleet, identity};
+use super::Fleet;
+use crate::identity;
 use crate::stats::ServerStats;
 use crate::stats::readiness::ReadinessState;
 use steerdns_config::server::ServerConfig;
@@ -26,7 +27,7 @@ pub(crate) struct FleetHandle {
 impl FleetHandle {
     /// Marks the server as joining if `config` has a fleet. Call this before the first snapshot is published.
     pub(crate) fn new(config: &ServerConfig, stats: &ServerStats) -> FleetHandle {
-        let readiness = stats.readiness().clone();
+        let readiness = stats.state.readiness.clone();
         if let Some(settings) = config.fleet.as_ref().map(|fleet| &fleet.value) {
             readiness.update(|lifecycle| {
                 lifecycle.start_joining(&identity::member_name(settings), settings.peers.len())

@@ -6,9 +6,10 @@ use serde_json::json;
 use tokio::sync::oneshot;
 
 use super::Fleet;
-use crate::config::git_sync::GitSyncCommand;
-use crate::publishing::requests::{PublisherRequest, SHUTTING_DOWN};
-use crate::traffic::overrides::OverrideEffect;
+use crate::error::SHUTTING_DOWN;
+use crate::overrides::OverrideEffect;
+use crate::requests::PublisherRequest;
+use crate::requests::git_sync::GitSyncCommand;
 use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::fleet::commands::{CommandEnvelope, FleetCommand};
 use steerdns_core::fleet::join_state::FleetFault;
@@ -41,7 +42,7 @@ impl Fleet {
     /// Returns whether this server already serves the commit `pin`, follows the branch if it is `None`, or has no
     /// repository.
     fn is_pinned_to(&self, pin: Option<&str>) -> bool {
-        let followed = self.shared.stats.repository_state();
+        let followed = self.shared.stats.state.repository_state();
         followed.is_none_or(|followed| followed.pin.as_ref().map(|pin| &*pin.id) == pin)
     }
 
@@ -128,7 +129,7 @@ impl Fleet {
     /// Revokes the certificate key of a removed server, disconnects that server, and discards its published
     /// values.
     pub(super) fn revoke_member(&self, server: &Arc<str>, key: &Base64Bytes) {
-        let readiness = self.shared.stats.readiness();
+        let readiness = &self.shared.stats.state.readiness;
         let credentials = {
             let mut current = lock_ignore_poison(&self.credentials);
             if current.extract_public_key(&current.certificate).as_ref() == Some(key) {

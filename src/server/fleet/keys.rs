@@ -71,7 +71,7 @@ impl Fleet {
                      files as {name}.*.unusable"
                 );
                 tracing::error!(target: "steerdns::server::fleet::keys", "{message}");
-                return self.shared.stats.record_corrupt_file(
+                return self.shared.stats.state.record_corrupt_file(
                     &format!("{DNSSEC_KEY_PREFIX}{name}"),
                     &message,
                     unix_now(),

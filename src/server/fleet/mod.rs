@@ -17,7 +17,6 @@
 
 mod handle;
 pub(crate) mod histories;
-pub(crate) mod identity;
 mod inbound;
 mod keys;
 mod legacy_records;
@@ -36,12 +35,12 @@ use tokio::net::TcpListener;
 use tokio::sync::{Notify, mpsc, watch};
 
 pub(crate) use self::handle::FleetHandle;
-use crate::alerts::AlertInputs;
-use crate::context::ServerContext;
-use crate::publishing::requests::PublisherRequest;
-use crate::traffic::balancer::lock_quality;
+use crate::alert_inputs::AlertInputs;
+use crate::context::{ServerContext, lock_quality};
+use crate::identity;
 use steerdns_config::server::fleet as files;
 use steerdns_core::authority::plan::Plan;
+use steerdns_core::authority::publisher::PublisherEvent;
 use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::base::time::CurrentTime;
 use steerdns_core::fleet::gossip_entry::GossipPriority;
@@ -120,7 +119,7 @@ pub(crate) async fn run_fleet(
         let context = loop {
             match prepare_join(&shared.state_dir, &settings) {
                 Ok(context) => break context,
-                Err(reason) => shared.stats.readiness().raise_fault(FleetFault::NotJoined, &reason),
+                Err(reason) => shared.stats.state.readiness.raise_fault(FleetFault::NotJoined, &reason),
             }
             tokio::time::sleep(RETRY_INTERVAL).await;
         };
@@ -162,27 +161,6 @@ fn prepare_join(state_dir: &Path, settings: &files::FleetConfig) -> Result<JoinC
     let signer = credentials.signer()?;
     let (mesh, inbox) = FleetMesh::new(Arc::clone(&credentials), port, on_connect)?;
     Ok(JoinContext { credentials, signer, mesh, inbox, gossip })
-}
-
-/// Reads the fleet credentials from the state directory.
-///
-/// # Errors
-/// The credentials are missing or corrupt. The message says how to fix that.
-pub fn read_credentials(state_dir: &Path) -> Result<FleetCredentials, String> {
-    let text = state::read_credentials(state_dir)?;
-    let missing = "no fleet certificate found; run `steerdns fleet init` to create a fleet, or \
-        `steerdns fleet join` to join an existing fleet (get a token with `steerdns fleet add`)";
-    let corrupt = |reason: String| {
-        let path = state_dir.join(state::CREDENTIALS_FILE);
-        format!(
-            "{} is corrupt ({reason}); restore it from a backup, or rejoin with `steerdns fleet join`",
-            path.display()
-        )
-    };
-    let credentials: FleetCredentials =
-        serde_json::from_str(&text.ok_or(missing)?).map_err(|error| corrupt(error.to_string()))?;
-    credentials.signer().map_err(corrupt)?;
-    Ok(credentials)
 }
 
 /// Starts gossip and the fleet's background tasks, then runs the fleet's main loop, which handles the values
@@ -295,7 +273,7 @@ async fn run_event_loop(
         }
         let quorum = fleet.member().update_quorum(Instant::now());
         if let Some(quorum) = quorum
-            && !fleet.shared.requests.send(PublisherRequest::QuorumVotes(quorum)).await
+            && !fleet.shared.requests.send_event(PublisherEvent::QuorumChanged(quorum)).await
         {
             return;
         }
@@ -310,12 +288,12 @@ impl Fleet {
         loop {
             match self.shared.sockets.bind_tcp(address).and_then(TcpListener::from_std) {
                 Ok(listener) => {
-                    self.shared.stats.readiness().clear_fault(FleetFault::NotListening);
+                    self.shared.stats.state.readiness.clear_fault(FleetFault::NotListening);
                     return Arc::clone(&self.mesh).accept_loop(listener).await;
                 }
                 Err(error) => {
                     let reason = format!("cannot listen on {address}: {error}");
-                    self.shared.stats.readiness().raise_fault(FleetFault::NotListening, &reason);
+                    self.shared.stats.state.readiness.raise_fault(FleetFault::NotListening, &reason);
                 }
             }
             tokio::time::sleep(RETRY_INTERVAL).await;
@@ -453,7 +431,7 @@ impl Fleet {
         if !updated.adopt_renewed_certificate(renewed) {
             return;
         }
-        let (updated, readiness) = (Arc::new(updated), self.shared.stats.readiness());
+        let (updated, readiness) = (Arc::new(updated), &self.shared.stats.state.readiness);
         if let Err(reason) = self.mesh.update_credentials(Arc::clone(&updated)) {
             return readiness.raise_fault(FleetFault::UnusableCertificate, &reason);
         }

@@ -19,8 +19,8 @@ use tokio::task::spawn_blocking;
 
 use super::legacy_records::LegacyStream;
 use super::{Fleet, POLL_INTERVAL};
-use crate::dynamic_update::committer::CommittedChange;
-use crate::dynamic_update::store::ReplicationPolicy;
+use crate::journal::committer::CommittedChange;
+use crate::journal::store::ReplicationPolicy;
 use steerdns_core::authority::update::acme_journal::is_acme_challenge;
 use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::dns::dynamic::catch_up::PeerProgress;

@@ -28,12 +28,12 @@ impl Fleet {
             cache.config_digest = digest.ok().map(|digest| (Arc::clone(&snapshot.plan), digest));
         }
         let Some((_, config_digest)) = cache.config_digest else { return };
-        let databases = self.shared.stats.database_ages();
+        let databases = self.shared.stats.state.database_ages();
         let databases = databases.iter().map(|database| {
             let name = database.name.rsplit('/').next().unwrap_or_default();
             format!("{name} {}", format_date(database.built_at))
         });
-        let geoip_checksums = self.shared.stats.geo_sources().checksums().collect();
+        let geoip_checksums = self.shared.stats.state.geo_sources().checksums().collect();
         let inputs = SummaryInputs {
             config_digest,
             geoip_checksums,

@@ -22,7 +22,6 @@
 //! | `old_process` | supervises the new process, and suspends, retires or resumes the server |
 //! | `new_process` | validates the configuration and takes over |
 //! | `takeover` | starts a server next to the DNS threads of a suspended one |
-//! | `tracker` | accepts the operator's request, and reports and audits the outcome |
 
 mod channel;
 pub mod environment;
@@ -30,4 +29,3 @@ pub mod launcher;
 pub mod new_process;
 pub mod old_process;
 pub(crate) mod takeover;
-pub(crate) mod tracker;

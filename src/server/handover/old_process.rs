@@ -11,12 +11,12 @@ use super::environment::{find_config_obstacle, find_supervisor_obstacle};
 use super::launcher::SpawnedProcess;
 use super::new_process::{configured_listeners, configured_user};
 use super::takeover::start_next_to_suspended;
-use super::tracker::{HandoverJob, HandoverTracker};
 use crate::config::initial_config::InitialConfig;
+use crate::config::load::ConfigLoadFn;
+use crate::error::{SHUTTING_DOWN, StartError};
+use crate::handover_tracker::{HandoverJob, HandoverTracker};
 use crate::lifecycle::Server;
 use crate::listeners::query_service::QueryService;
-use crate::publishing::requests::SHUTTING_DOWN;
-use crate::start::{ConfigLoadFn, StartError};
 use steerdns_config::text::duration::format_duration;
 use steerdns_core::authority::plan::input::VERSION;
 use steerdns_io::state::StateDirLock;
@@ -63,7 +63,9 @@ impl Server {
             let job = tracker.next_job().await;
             let reason = match SuccessorProcess::launch(program, job.clone(), tracker).await {
                 // The new process would not know about the signal to stop.
-                Ok(_) if self.handle.context.stats.readiness().is_shutting_down() => SHUTTING_DOWN.to_owned(),
+                Ok(_) if self.handle.context.stats.state.readiness.is_shutting_down() => {
+                    SHUTTING_DOWN.to_owned()
+                }
                 Ok(successor) => return successor,
                 Err(reason) => reason,
             };

@@ -6,9 +6,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crate::config::initial_config::InitialConfig;
+use crate::config::load::ConfigLoadFn;
+use crate::error::StartError;
 use crate::lifecycle::Server;
 use crate::listeners::start_gate::StartGate;
-use crate::start::{ConfigLoadFn, StartError, StartMode, start_in_mode};
+use crate::start::{StartMode, start_in_mode};
 use steerdns_net::socket_pool::SocketPool;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -28,7 +30,7 @@ pub(super) fn start_next_to_suspended(
     let gate = StartGate::new_closed();
     let mode = StartMode::Takeover { control_listener, gate: gate.clone() };
     let server = start_in_mode(mode, initial, loader, sockets)?;
-    let readiness = server.handle.context.stats.readiness();
+    let readiness = &server.handle.context.stats.state.readiness;
     while !readiness.update(|lifecycle| lifecycle.may_answer(&server.snapshot_cell().load(), Instant::now()))
     {
         server.block_on(async { tokio::time::sleep(POLL_INTERVAL).await });

@@ -46,7 +46,7 @@ impl MoveLocator {
                         cached_map.as_ptr() == Arc::as_ptr(&map)
                     };
                     if !cache.iter().any(is_same_map) {
-                        let read = || stats.geo_sources().client_locations().ok();
+                        let read = || stats.state.geo_sources().client_locations().ok();
                         let Some(distribution) = distribution.get_or_insert_with(read) else { continue };
                         cache.push((Arc::downgrade(&map), compute_country_shares(distribution, &map)));
                     }

@@ -19,7 +19,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::fleet::identity::member_name;
+use crate::identity::member_name;
 use crate::process::threads::{lower_thread_priority, spawn_named};
 use crate::state_writer::StateWriter;
 use crate::stats::ServerStats;

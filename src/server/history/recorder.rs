@@ -9,12 +9,11 @@ use std::time::{Duration, Instant};
 
 use super::countries::MoveLocator;
 use super::{HistoryCounters, HistoryWriter};
-use crate::context::ServerContext;
 use crate::process::threads::{lower_thread_priority, spawn_named};
 use crate::stats::ServerStats;
 use steerdns_config::server::ServerConfig;
 use steerdns_core::authority::publisher::changes::StateChanges;
-use steerdns_core::authority::snapshot::Snapshot;
+use steerdns_core::authority::snapshot::{Snapshot, SnapshotCell};
 use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::health::target::ProbeSpec;
 use steerdns_core::health::verdict::FailureTimeline;
@@ -78,7 +77,9 @@ impl RecorderHandle {
     /// Starts writing the event history to disk, and starts the thread that records outages and traffic moves
     /// between clusters in it, beginning with the current snapshot.
     pub(crate) fn start(
-        ServerContext { snapshot_cell, stats, history_writer: history, .. }: &ServerContext,
+        snapshot_cell: &Arc<SnapshotCell>,
+        stats: &Arc<ServerStats>,
+        history: &Arc<HistoryWriter>,
         server: &ServerConfig,
     ) -> RecorderHandle {
         history.start_writing(server, stats);
@@ -215,7 +216,7 @@ impl HistoryRecorder {
             return;
         }
         self.last_count = Some(now);
-        let rate = self.moves.record_answer_counts(self.stats.steered_answers_with_reasons(), now);
+        let rate = self.moves.record_answer_counts(self.stats.metrics.steered_answers_with_reasons(), now);
         self.history.record_all(rate.map(|queries_per_s| HistoryEvent::Traffic { queries_per_s }));
     }
 

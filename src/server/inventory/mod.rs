@@ -17,15 +17,16 @@ use std::time::Duration;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::MissedTickBehavior;
 
-use crate::alerts::{restart_on_panic, unix_now};
 use crate::context::ServerContext;
-use crate::publishing::requests::PublisherRequest;
+use crate::process::threads::restart_on_panic;
 use crate::stats::inventories::InventoryFetchOutcome;
 use steerdns_core::authority::plan::Plan;
+use steerdns_core::authority::publisher::PublisherEvent;
 use steerdns_core::observability::alert::condition::sanitize_line;
 use steerdns_core::topology::cluster::Cluster;
 use steerdns_core::topology::discovery::NodeDiscovery;
 use steerdns_core::topology::node_list::NodeList;
+use steerdns_io::clock::unix_now;
 use steerdns_io::inventory::fetch_inventory;
 
 /// How often the active configuration is checked for changed inventory settings.
@@ -72,7 +73,7 @@ impl RefreshTasks {
             }
             is_current
         });
-        context.stats.inventories().set_clusters(wanted.keys());
+        context.stats.state.inventories.set_clusters(wanted.keys());
         for (cluster, settings) in wanted {
             self.by_cluster.entry(Arc::clone(&cluster)).or_insert_with(|| {
                 let task = self.tasks.spawn(refresh_periodically(context.clone(), cluster, settings.clone()));
@@ -127,7 +128,7 @@ async fn refresh_periodically(context: ServerContext, cluster: Arc<str>, setting
     loop {
         tick.tick().await;
         let Some(outcome) = refresh_once(&context, &cluster, &settings).await else { continue };
-        if !context.stats.inventories().record_fetch(&cluster, &outcome, unix_now()) {
+        if !context.stats.state.inventories.record_fetch(&cluster, &outcome, unix_now()) {
             continue;
         }
         let source = &settings.discovery.source;
@@ -168,7 +169,7 @@ async fn refresh_once(
     let (list, skipped) = match validated {
         Ok(validated) => validated,
         Err(reason) => {
-            context.requests.send(PublisherRequest::InventoryFailed(Arc::clone(key))).await;
+            context.requests.send_event(PublisherEvent::InventoryFailed(Arc::clone(key))).await;
             let message = format!("the inventory of cluster {key} is unusable: {reason}");
             return Some(InventoryFetchOutcome::Failed(sanitize_line(&message)));
         }
@@ -185,7 +186,7 @@ async fn refresh_once(
         let message = format!("the inventory of cluster {key} lists {}", problems.join("; it also lists "));
         InventoryFetchOutcome::PartlyApplied(sanitize_line(&message))
     };
-    context.requests.send(PublisherRequest::NodesListed(Arc::clone(key), list)).await.then_some(outcome)
+    context.requests.send_event(PublisherEvent::NodesListed(Arc::clone(key), list)).await.then_some(outcome)
 }
 
 /// Formats the first of `items` and the number of others.

@@ -2,13 +2,13 @@
 
 use serde_json::json;
 
-use crate::alerts::unix_now;
 use crate::context::ServerContext;
 use crate::stats::ServerStats;
 use steerdns_config::text::wording::format_count;
 use steerdns_core::authority::publisher::Publisher;
 use steerdns_core::authority::publisher::changes::MembershipEvent;
 use steerdns_io::admin::events::EventKind;
+use steerdns_io::clock::unix_now;
 use steerdns_io::state::{self, MEMBERSHIPS_FILE};
 
 /// Logs that nodes from an external inventory joined or left a cluster, and adds this to the event stream,

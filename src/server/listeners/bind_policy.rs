@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use super::format_bind_error;
-use crate::start::StartError;
+use crate::error::StartError;
 use steerdns_config::server::ServerConfig;
 use steerdns_io::state::{REMOVAL_BASELINE_FILE, VERDICTS_FILE};
 use steerdns_net::listen::{BoundSockets, is_address_assigned};

@@ -2,7 +2,6 @@
 
 pub(crate) mod bind_policy;
 pub(crate) mod cookie_secret;
-pub mod early_serve;
 pub(crate) mod query_log;
 pub(crate) mod query_service;
 pub(crate) mod slow_path;
@@ -16,21 +15,23 @@ pub mod xdp;
 
 use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
-use std::thread::{self, JoinHandle};
+use std::thread::JoinHandle;
 
 use self::query_log::QueryTapSet;
 use self::start_gate::StartGate;
 use self::tls::EncryptedListeners;
 use self::xdp::XdpEngine;
-use crate::alerts::unix_now;
+use crate::error::StartError;
 use crate::process::file_budget::FileBudget;
-use crate::start::StartError;
+use crate::process::random_u64;
+use crate::process::threads::udp_thread_count;
 use crate::stats::ServerStats;
 use steerdns_config::server::ServerConfig;
 use steerdns_config::server::udp::UdpEngine;
 use steerdns_core::authority::answer::rrl::SharedRateCounts;
 use steerdns_core::authority::answer::worker::{Transport, Worker};
 use steerdns_core::topology::cluster::IpFamily;
+use steerdns_io::clock::unix_now;
 use steerdns_net::handler::HandlerContext;
 use steerdns_net::socket_pool::SocketPool;
 use steerdns_net::stream::{ConnectionCounters, ConnectionLimits, StreamProtocol};
@@ -113,9 +114,9 @@ impl BoundListeners {
         let xdp_threads = self.xdp.iter().flatten().map(|xdp| xdp.queue_count()).sum::<usize>();
         let (mut streams, mut addresses) = (Vec::new(), Vec::new());
         let max_len = usize::from(config.edns_size);
-        stats.udp().set_socket_engine(config.udp.engine.effective_name());
+        stats.metrics.udp.set_socket_engine(config.udp.engine.effective_name());
         for message in self.bind_errors {
-            stats.listeners().record_closed(message, unix_now());
+            stats.state.listeners.record_closed(message, unix_now());
         }
         let surplus_context = HandlerContext { stop: Arc::default(), ..handler_context.clone() };
         if self.plain.iter().any(|listeners| !listeners.surplus_udp.is_empty()) {
@@ -126,7 +127,7 @@ impl BoundListeners {
             let family = IpFamily::from_address(listeners.address.ip());
             let rate_counts = SharedRateCounts::new(threads_per_address + xdp_threads, random_u64()?);
             for (index, socket) in listeners.udp.into_iter().chain(listeners.surplus_udp).enumerate() {
-                let counters = stats.register_query_counters(Transport::Udp, family);
+                let counters = stats.metrics.register_query_counters(Transport::Udp, family);
                 let is_surplus = index >= threads_per_address;
                 let handler_context =
                     if is_surplus { surplus_context.clone() } else { handler_context.clone() };
@@ -139,7 +140,7 @@ impl BoundListeners {
                 let worker = taps.attach_tap(Worker::with_shared_limit(&rate_counts))?;
                 let socket = Arc::new(socket);
                 if index < listeners.distinct_udp {
-                    stats.register_udp_socket(&socket);
+                    stats.metrics.register_udp_socket(&socket);
                 }
                 if index == 0 {
                     addresses.push(ServedUdpAddress {
@@ -160,7 +161,7 @@ impl BoundListeners {
                 }));
             }
             let tcp_listener = |listener| {
-                (listener, stats.register_query_counters(Transport::Tcp, family), StreamProtocol::Tcp)
+                (listener, stats.metrics.register_query_counters(Transport::Tcp, family), StreamProtocol::Tcp)
             };
             streams.extend(listeners.tcp.into_iter().map(tcp_listener));
         }
@@ -173,7 +174,7 @@ impl BoundListeners {
                     target: "steerdns::server::listening",
                     "serving UDP with sockets instead of XDP: {reason}"
                 );
-                stats.udp().set_xdp_failed(reason);
+                stats.metrics.udp.set_xdp_failed(reason);
             }
             None => {}
         }
@@ -186,7 +187,7 @@ impl BoundListeners {
                 ..ConnectionLimits::default()
             };
             let counts = Arc::<ConnectionCounters>::default();
-            stats.register_tcp_counters(&counts);
+            stats.metrics.register_tcp_counters(&counts);
             let (handler_context, worker) = (handler_context.clone(), taps.attach_tap(Worker::default())?);
             threads.push(self.gate.spawn("dns-tcp", move || {
                 log_thread_error(stream::serve(streams, &handler_context, worker, limits, counts));
@@ -202,16 +203,6 @@ impl BoundListeners {
             )?);
         }
         Ok(threads)
-    }
-}
-
-/// Returns how many threads serve UDP on each listen address: the configured number, or one per core if that
-/// is 0. The Hickory engine always uses one.
-pub(crate) fn udp_thread_count(config: &ServerConfig) -> usize {
-    match (config.udp.engine, config.udp.threads) {
-        (UdpEngine::Hickory, _) => 1,
-        (_, 0) => thread::available_parallelism().map_or(1, usize::from),
-        (_, threads) => threads.into(),
     }
 }
 
@@ -242,12 +233,4 @@ pub(crate) fn log_thread_error(result: std::io::Result<()>) {
             "a DNS listener thread exited with an error: {error}"
         );
     }
-}
-
-/// Returns a random number from the OS.
-pub(crate) fn random_u64() -> Result<u64, StartError> {
-    let mut bytes = [0; 8];
-    getrandom::fill(&mut bytes)
-        .map_err(|error| StartError(format!("cannot get random numbers from the OS: {error}")))?;
-    Ok(u64::from_ne_bytes(bytes))
 }

@@ -5,7 +5,7 @@ use std::thread::JoinHandle;
 
 use super::ServedUdpAddress;
 use super::query_log::QueryTapSet;
-use crate::start::StartError;
+use crate::error::StartError;
 use crate::stats::ServerStats;
 use steerdns_config::server::ServerConfig;
 use steerdns_config::server::udp::XdpConfig;

@@ -12,9 +12,8 @@ use tokio::task::JoinHandle as TaskHandle;
 use tokio::time::{sleep, timeout};
 
 use super::random_u64;
-use crate::alerts::unix_now;
+use crate::error::StartError;
 use crate::process::threads::spawn_named;
-use crate::start::StartError;
 use crate::stats::ServerStats;
 use steerdns_config::server::ServerConfig;
 use steerdns_config::server::logs::{DnstapConfig, QueryLogConfig};
@@ -25,6 +24,7 @@ use steerdns_core::authority::answer::query_tap::{
 };
 use steerdns_core::authority::answer::worker::Worker;
 use steerdns_core::authority::plan::input::VERSION;
+use steerdns_io::clock::unix_now;
 use steerdns_io::dnstap::{self, DnstapSender, FrameQueue};
 use steerdns_io::logs::QUERY_LOG_TARGET;
 
@@ -144,7 +144,7 @@ impl QueryLogger {
                 tap.sender.queue().close();
             }
             self.dnstap = config.dnstap.clone().map(|settings| {
-                let (outbox, counts) = (Arc::<FrameQueue>::default(), Arc::clone(self.stats.dnstap()));
+                let (outbox, counts) = (Arc::<FrameQueue>::default(), Arc::clone(&self.stats.metrics.dnstap));
                 let sender = DnstapSender::new(&name, VERSION, Arc::clone(&outbox), Arc::clone(&counts));
                 let task = tokio::spawn(dnstap::run_writer(settings.endpoint.clone(), outbox, counts));
                 DnstapConnection { settings, server_name: name, sender, task }
@@ -176,7 +176,7 @@ impl QueryLogger {
                     log_query(&exchange, limiter.settings, stats);
                 }
             }
-            stats.count_dropped_queries(queue.take_dropped_counts());
+            stats.metrics.count_dropped_queries(queue.take_dropped_counts());
         }
         if let Some(tap) = tap {
             tap.sender.queue().flush();
@@ -207,9 +207,9 @@ fn log_query(exchange: &TappedExchange<'_>, settings: QueryLogConfig, stats: &Se
         %resolver,
         %transport,
         rcode = rcode.as_ref().map(display),
-        cluster = cluster.and_then(|id| stats.cluster_key(id)).as_ref().map(display),
+        cluster = cluster.and_then(|id| stats.metrics.cluster_key(id)).as_ref().map(display),
         reason = reason.map(display),
         "{message}"
     );
-    stats.count_logged_query();
+    stats.metrics.count_logged_query();
 }

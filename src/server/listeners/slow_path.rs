@@ -59,7 +59,7 @@ pub(crate) async fn run_slow_path(
     updates: UpdateService,
     worker: Worker,
 ) {
-    tokio::spawn(log_auth_failures(Arc::clone(stats.auth_failures())));
+    tokio::spawn(log_auth_failures(Arc::clone(&stats.metrics.auth_failures)));
     let counters = SlowPathCounters { stats: Arc::clone(&stats), by_transport: HashMap::new() };
     let (completed_tx, mut completed_rx) =
         mpsc::channel::<CompletedJob>(MAX_CONCURRENT_EXPLAINS + MAX_CONCURRENT_UPDATES);
@@ -153,7 +153,8 @@ impl SlowJobSpawner {
         permit: OwnedSemaphorePermit,
     ) {
         let completed_tx = self.completed_tx.clone();
-        let (paths, sources) = (self.stats.cluster_paths(&snapshot.plan), self.stats.geo_sources());
+        let (paths, sources) =
+            (self.stats.state.cluster_paths(&snapshot.plan), self.stats.state.geo_sources());
         tokio::task::spawn_blocking(move || {
             let (query, peer) = (&deferred.query.query, deferred.endpoints.peer.ip());
             if let Some(explanation) =
@@ -261,6 +262,8 @@ impl SlowPathCounters {
     /// Returns the counters for `transport` and the address family of `peer`, creating them on first use.
     fn get_or_create(&mut self, transport: Transport, peer: IpAddr) -> &QueryCounters {
         let key = (transport, IpFamily::from_address(peer));
-        self.by_transport.entry(key).or_insert_with(|| self.stats.register_query_counters(key.0, key.1))
+        self.by_transport
+            .entry(key)
+            .or_insert_with(|| self.stats.metrics.register_query_counters(key.0, key.1))
     }
 }

@@ -3,7 +3,7 @@
 use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread::{self, JoinHandle};
+use std::thread::JoinHandle;
 use std::time::Duration;
 
 use tokio::time::interval;
@@ -11,9 +11,8 @@ use tokio::time::interval;
 use super::query_log::QueryTapSet;
 use super::start_gate::StartGate;
 use super::{format_bind_error, log_thread_error};
-use crate::alerts::unix_now;
-use crate::process::threads::{lower_thread_priority, spawn_dedicated_task};
-use crate::start::StartError;
+use crate::error::StartError;
+use crate::process::threads::{lower_thread_priority, spawn_dedicated_task, tls_thread_count};
 use crate::stats::ServerStats;
 use crate::stats::encrypted::EncryptedStats;
 use steerdns_config::server::https::HttpsConfig;
@@ -22,6 +21,7 @@ use steerdns_core::authority::answer::worker::{Transport, Worker};
 use steerdns_core::authority::content_steering::{PathwayMode, PathwaySettings};
 use steerdns_core::observability::status::SteeringDrainTiming;
 use steerdns_core::topology::cluster::IpFamily;
+use steerdns_io::clock::unix_now;
 use steerdns_net::handler::{HandlerContext, STOP_POLL_INTERVAL};
 use steerdns_net::http::HttpListenerConfig;
 use steerdns_net::socket_pool::SocketPool;
@@ -106,7 +106,7 @@ impl EncryptedListeners {
     ) -> Result<Vec<JoinHandle<()>>, StartError> {
         let EncryptedListeners { settings, identity, https, dot, doq, bind_errors } = self;
         for message in bind_errors {
-            stats.listeners().record_closed(message, unix_now());
+            stats.state.listeners.record_closed(message, unix_now());
         }
         let build_tls_config = |protocols: &[&[u8]]| {
             identity
@@ -153,8 +153,9 @@ impl EncryptedListeners {
             for (address, listeners) in bound {
                 per_thread.resize_with(per_thread.len().max(listeners.len()), Vec::new);
                 for (thread_listeners, listener) in per_thread.iter_mut().zip(listeners) {
-                    let counters =
-                        stats.register_query_counters(transport, IpFamily::from_address(address.ip()));
+                    let counters = stats
+                        .metrics
+                        .register_query_counters(transport, IpFamily::from_address(address.ip()));
                     thread_listeners.push((listener, counters, protocol.clone()));
                 }
             }
@@ -182,8 +183,9 @@ impl EncryptedListeners {
             let counts = Arc::<quic::QuicCounters>::default();
             listener_stats.quic_counters.push(Arc::clone(&counts));
             let sockets = doq.into_iter().flat_map(|(address, sockets)| {
-                let counters =
-                    stats.register_query_counters(Transport::Quic, IpFamily::from_address(address.ip()));
+                let counters = stats
+                    .metrics
+                    .register_query_counters(Transport::Quic, IpFamily::from_address(address.ip()));
                 sockets.into_iter().map(move |socket| (socket, Arc::clone(&counters)))
             });
             let sockets: Vec<_> = sockets.collect();
@@ -197,7 +199,7 @@ impl EncryptedListeners {
             let stop = Arc::clone(&handler_context.stop);
             threads.push(spawn_dedicated_task("certificate", watch_certificate(identity, stop))?);
         }
-        stats.set_encrypted_listeners(listener_stats);
+        stats.state.set_encrypted_listeners(listener_stats);
         Ok(threads)
     }
 }
@@ -213,11 +215,6 @@ fn per_thread_limits(limits: ConnectionLimits, threads: usize) -> ConnectionLimi
         max_per_client: per_client.min(limits.max_per_client),
         ..limits
     }
-}
-
-/// Returns the number of TLS and HTTP threads: one per core, because handshakes take most of their time.
-pub(crate) fn tls_thread_count() -> usize {
-    thread::available_parallelism().map_or(1, usize::from)
 }
 
 /// Logs the addresses on which `protocol` is served, if there are any.

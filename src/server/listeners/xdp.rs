@@ -9,8 +9,8 @@ use socket2::{Domain, Protocol, Socket, Type};
 
 use super::query_log::QueryTapSet;
 use super::{ServedUdpAddress, random_u64};
+use crate::error::StartError;
 use crate::process::threads::spawn_named;
-use crate::start::StartError;
 use crate::stats::ServerStats;
 use crate::stats::udp::UdpStats;
 use steerdns_config::server::ServerConfig;
@@ -73,8 +73,9 @@ impl XdpEngine {
                 addresses.iter().filter(|served| is_xdp_eligible(served.address.ip()))
             {
                 let worker = taps.attach_tap(Worker::with_shared_limit(rate_counts))?;
-                let counters =
-                    stats.register_query_counters(Transport::Udp, IpFamily::from_address(address.ip()));
+                let counters = stats
+                    .metrics
+                    .register_query_counters(Transport::Udp, IpFamily::from_address(address.ip()));
                 listeners.push(XdpListener {
                     address: *address,
                     socket: Arc::clone(socket),
@@ -82,7 +83,7 @@ impl XdpEngine {
                     counters,
                 });
             }
-            stats.udp().add_queue(&queue.counters);
+            stats.metrics.udp.add_queue(&queue.counters);
             let (handler_context, seed) = (handler_context.clone(), random_u64()?);
             threads.push(spawn_named("dns-xdp", move || {
                 queue.serve(listeners, &handler_context, max_len, seed)
@@ -97,9 +98,9 @@ impl XdpEngine {
             if filter.is_zero_copy { "zero-copy" } else { "no zero-copy" },
         );
         tracing::info!(target: "steerdns::server::xdp", "serving UDP with XDP {description}");
-        stats.udp().set_xdp_active(description);
-        report_restrictions(filter.list_restrictions(), stats.udp());
-        let (stop, stats) = (Arc::clone(&handler_context.stop), Arc::clone(stats.udp()));
+        stats.metrics.udp.set_xdp_active(description);
+        report_restrictions(filter.list_restrictions(), &stats.metrics.udp);
+        let (stop, stats) = (Arc::clone(&handler_context.stop), Arc::clone(&stats.metrics.udp));
         Ok(spawn_named("xdp", move || monitor_interface(filter, threads, &stop, &stats)))
     }
 }

@@ -19,7 +19,7 @@ const TIMESTAMP_INTERVAL: Duration = Duration::from_secs(60);
 /// time. Call this before the server writes anything there.
 pub(crate) fn check_clock_at_startup(state_dir: &Path, stats: &ServerStats) {
     let Some(newest) = state::latest_mtime(state_dir) else { return };
-    let mut clocks = stats.clock_monitor();
+    let mut clocks = stats.state.clock_monitor();
     clocks.set_newest_file_time(newest, Instant::now());
     let behind = clocks.lag_behind_files(Instant::now(), unix_now());
     if !behind.is_zero() {
@@ -39,7 +39,7 @@ pub(crate) async fn record_time_periodically(state_dir: PathBuf, stats: Arc<Serv
     loop {
         tokio::time::sleep(TIMESTAMP_INTERVAL).await;
         let (now, state_dir) = (unix_now(), state_dir.clone());
-        if stats.clock_monitor().lag_behind_files(Instant::now(), now).is_zero() {
+        if stats.state.clock_monitor().lag_behind_files(Instant::now(), now).is_zero() {
             // If this fails, other state files fail too and raise the `StateUnwritten` alert.
             let _ = tokio::task::spawn_blocking(move || state::record_current_time(&state_dir, now)).await;
         }

@@ -4,8 +4,7 @@
 //! TLS connections share the rest. Each enforces its own share, and a listener at its share closes its
 //! longest-idle connection to admit a new one.
 
-use crate::listeners::tls::tls_thread_count;
-use crate::listeners::udp_thread_count;
+use crate::process::threads::{tls_thread_count, udp_thread_count};
 use steerdns_config::server::ServerConfig;
 use steerdns_io::admin::http;
 use steerdns_io::fleet::mesh::MAX_CONCURRENT_HANDSHAKES;

@@ -10,6 +10,7 @@ pub mod privileges;
 pub(crate) mod status_line;
 pub(crate) mod threads;
 
+use crate::error::StartError;
 use steerdns_core::base::metrics::Exposition;
 
 /// Writes the `process_*` metrics, omitting any value that the OS does not provide.
@@ -50,3 +51,11 @@ pub(crate) fn write_process_metrics(metrics: &mut Exposition) {
 /// Writes nothing, because process metrics are only collected on Linux.
 #[cfg(not(target_os = "linux"))]
 pub(crate) fn write_process_metrics(_text: &mut Exposition) {}
+
+/// Returns a random number from the OS.
+pub(crate) fn random_u64() -> Result<u64, StartError> {
+    let mut bytes = [0; 8];
+    getrandom::fill(&mut bytes)
+        .map_err(|error| StartError(format!("cannot get random numbers from the OS: {error}")))?;
+    Ok(u64::from_ne_bytes(bytes))
+}

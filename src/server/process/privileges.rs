@@ -1,18 +1,16 @@
 //! Drops root privileges after the ports are bound.
 
-use std::fmt;
 use std::fs::File;
-use std::io;
 use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::{Path, PathBuf};
+use std::{fmt, io};
 
 use nix::unistd::{Gid, Group, Uid, User, initgroups, setgid, setgroups, setuid};
 use rustix::fs::{Dir, Mode, OFlags, openat};
 use rustix::io::Errno;
 
-use crate::start::StartError;
-use steerdns_config::diagnostic::Diagnostic;
-use steerdns_config::diagnostic::render;
+use crate::error::StartError;
+use steerdns_config::diagnostic::{Diagnostic, render};
 use steerdns_config::document::SpannedValue;
 use steerdns_config::server;
 use steerdns_core::base::private_dir;

@@ -21,11 +21,11 @@ pub(crate) fn format_status_line(snapshot: &Arc<Snapshot>, stats: &ServerStats) 
     if targets > 0 {
         line += &format!("; {up_count} of {} up", format_count(targets, "target"));
     }
-    if let Some(cause) = stats.readiness().failure_cause(snapshot).filter(|_| !snapshot.is_warming_up) {
+    if let Some(cause) = stats.state.readiness.failure_cause(snapshot).filter(|_| !snapshot.is_warming_up) {
         line += &format!("; not ready ({cause})");
     }
     let now = Instant::now();
-    if let Some(problems) = stats.alerts().problem_line(snapshot, now, stats.to_unix_time(now)) {
+    if let Some(problems) = stats.state.alerts.problem_line(snapshot, now, stats.to_unix_time(now)) {
         line += &format!("; {problems}");
     }
     line

@@ -2,10 +2,14 @@
 
 use std::io;
 use std::thread::{self, JoinHandle};
+use std::time::Duration;
 
 use tokio::runtime::{Builder, Runtime};
+use tokio::sync::watch;
 
-use crate::start::StartError;
+use crate::error::StartError;
+use steerdns_config::server::ServerConfig;
+use steerdns_config::server::udp::UdpEngine;
 
 /// The nice value for the lowest scheduling priority.
 const NICE_IDLE: i32 = 19;
@@ -14,6 +18,9 @@ const NICE_IDLE: i32 = 19;
 /// as much CPU time. Competing with two busy processes, such work takes 7 times as long as on an idle
 /// machine; at nice 10 it would take 20 times as long, and at 19 over 100 times.
 const NICE_BACKGROUND: i32 = 5;
+
+/// Delay before a task restarts after a panic.
+const RESTART_DELAY: Duration = Duration::from_secs(1);
 
 /// Spawns a thread with the given name. Panics if the OS cannot create it.
 pub(crate) fn spawn_named<T: Send + 'static>(
@@ -75,4 +82,40 @@ pub(crate) fn spawn_dedicated_task(
     let runtime =
         runtime.map_err(|error| StartError(format!("cannot start the `{name}` runtime: {error}")))?;
     Ok(spawn_named(name, move || runtime.block_on(task)))
+}
+
+/// Runs the task called `name` until shutdown. If it panics, starts a new one, which restores its state from
+/// disk.
+pub(crate) async fn restart_on_panic<Task>(
+    name: &str,
+    mut make_task: impl FnMut() -> Task,
+    mut shutdown: watch::Receiver<bool>,
+) where
+    Task: Future<Output = ()> + Send + 'static,
+{
+    while tokio::spawn(make_task()).await.is_err() {
+        tracing::error!(
+            target: "steerdns::server::alerting",
+            "the {name} task crashed and will be restarted; this is a bug"
+        );
+        tokio::select! {
+            () = tokio::time::sleep(RESTART_DELAY) => {}
+            _ = shutdown.wait_for(|shutdown| *shutdown) => return,
+        }
+    }
+}
+
+/// Returns how many threads serve UDP on each listen address: the configured number, or one per core if that
+/// is 0. The Hickory engine always uses one.
+pub(crate) fn udp_thread_count(config: &ServerConfig) -> usize {
+    match (config.udp.engine, config.udp.threads) {
+        (UdpEngine::Hickory, _) => 1,
+        (_, 0) => thread::available_parallelism().map_or(1, usize::from),
+        (_, threads) => threads.into(),
+    }
+}
+
+/// Returns the number of TLS and HTTP threads: one per core, because handshakes take most of their time.
+pub(crate) fn tls_thread_count() -> usize {
+    thread::available_parallelism().map_or(1, usize::from)
 }

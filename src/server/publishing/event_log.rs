@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use crate::alerts::unix_now;
 use crate::inventory::report::log_membership_event;
+use crate::overrides;
+use crate::overrides::failback;
 use crate::stats::ServerStats;
-use crate::traffic::{failback, overrides};
 use steerdns_config::text::duration;
 use steerdns_config::text::wording::format_count;
 use steerdns_core::authority::publisher::changes::StateChanges;
@@ -17,6 +17,7 @@ use steerdns_core::health::scheduler::{IsolationEvent, TargetResult};
 use steerdns_core::health::target::ProbeSpec;
 use steerdns_core::health::verdict::ProbeResult;
 use steerdns_io::admin::events::EventKind;
+use steerdns_io::clock::unix_now;
 
 /// Minimum interval, per check, between log messages about probes that cannot run on this machine.
 const LOCAL_FAILURE_LOG_INTERVAL: Duration = Duration::from_secs(60);
@@ -109,7 +110,7 @@ pub(crate) fn report_state_changes(changes: &StateChanges, stats: &ServerStats, 
         emit(EventKind::Vantage, &message, json!({ "doubts": began, "family": family }));
     }
     for (spec, failure) in &changes.deferred_failures {
-        stats.record_delayed_failure(spec, failure, now);
+        stats.metrics.record_delayed_failure(spec, failure, now);
     }
     for transition in &changes.verdicts {
         let (key, address) = (&transition.spec.key, transition.spec.format_address());
@@ -130,7 +131,7 @@ pub(crate) fn report_state_changes(changes: &StateChanges, stats: &ServerStats, 
             details["starting"] = true.into();
         }
         emit(EventKind::Verdict, &message, details);
-        stats.record_verdict_change(transition, now);
+        stats.metrics.record_verdict_change(transition, now);
     }
 }
 

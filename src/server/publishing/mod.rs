@@ -3,32 +3,28 @@
 #![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
 pub(crate) mod event_log;
-pub(crate) mod handle;
-pub(crate) mod requests;
 
-use std::sync::Arc;
-use std::sync::mpsc as std_mpsc;
+use std::sync::{Arc, mpsc as std_mpsc};
 use std::time::{Duration, Instant, SystemTime};
 
 use tokio::sync::{Notify, mpsc, watch};
 
-use crate::alerts::unix_now;
-use crate::traffic::balancer::lock_quality;
+use crate::context::{ServerContext, lock_quality};
 use steerdns_core::authority::update::acme_journal;
 use steerdns_io::admin::error::AdminError;
-use steerdns_io::clock::duration_to_millis;
+use steerdns_io::clock::{duration_to_millis, unix_now};
 
 use self::event_log::{LocalFailureLogger, report_state_changes};
-use self::requests::{OperatorConfirmation, PublisherRequest, ReplySender};
 use crate::config::reload::ConfigReloader;
-use crate::context::ServerContext;
 use crate::dnssec::presign::PresignTrigger;
+use crate::error::ReplySender;
 use crate::history::recorder::RecorderHandle;
 use crate::inventory::report::persist_memberships;
+use crate::overrides::{self, OverrideEffect, failback};
 use crate::process::threads::spawn_named;
+use crate::removal_guard::OperatorConfirmation;
+use crate::requests::PublisherRequest;
 use crate::traffic::drill::DrillRunner;
-use crate::traffic::failback;
-use crate::traffic::overrides::{self, OverrideEffect};
 use crate::traffic::prober::ProberHandle;
 use crate::transfers::zone_export::NotifySender;
 use steerdns_config::server::RemovalPolicy;
@@ -145,7 +141,7 @@ impl PublishingTask {
                 self.recorder.queue_snapshot(Arc::clone(&self.context.snapshot_cell.load()), &changes);
             }
             for observation in deferred.observations.drain(..) {
-                self.context.stats.record_probe_result(&observation);
+                self.context.stats.metrics.record_probe_result(&observation);
                 lock_quality(&self.context.quality).record_result(&observation);
                 local_failures.log_if_local_failure(&observation, observation.timed.timestamp);
             }
@@ -163,7 +159,7 @@ impl PublishingTask {
 
     /// Publishes the snapshot from which the server answers during a handover.
     fn publish_last_snapshot(&mut self) {
-        let may_lack_records = self.context.stats.readiness().update(|lifecycle| {
+        let may_lack_records = self.context.stats.state.readiness.update(|lifecycle| {
             lifecycle.suspend();
             lifecycle.may_lack_records(self.publisher.plan(), &[], Instant::now())
         });
@@ -186,17 +182,17 @@ impl PublishingTask {
                     self.publisher.handle_event(PublisherEvent::HealthReport(report), now)
                 }
                 ProberMessage::Detail(spec, ProbeDetail::Clock { ahead_secs }) => {
-                    self.context.stats.clock_monitor().record_node_offset(&spec.key, ahead_secs, now);
+                    self.context.stats.state.clock_monitor().record_node_offset(&spec.key, ahead_secs, now);
                 }
                 ProberMessage::Detail(spec, ProbeDetail::Segments(window)) => {
-                    self.context.stats.record_segments(&spec, window, now);
+                    self.context.stats.state.record_segments(&spec, window, now);
                 }
                 ProberMessage::Detail(spec, detail) => {
                     lock_quality(&self.context.quality).record_detail(&spec, &detail, now);
                     self.publisher.handle_event(PublisherEvent::ProbeDetail(spec, detail), now);
                 }
                 ProberMessage::Heartbeat { sent_at: at, max_lag: behind } => {
-                    self.context.stats.record_probe_lag(at, behind, now)
+                    self.context.stats.state.record_probe_lag(at, behind, now)
                 }
                 ProberMessage::Observation(observation) => deferred.observations.push(observation),
             }
@@ -220,7 +216,7 @@ impl PublishingTask {
                 ClockStep::Ahead(amount) => ("forward", amount),
             };
             tracing::warn!(target: "steerdns::server::publishing", "the system clock jumped {direction} by {}", format_duration(amount));
-            self.context.stats.clock_monitor().mark_clock_set();
+            self.context.stats.state.clock_monitor().mark_clock_set();
             self.publisher.handle_event(PublisherEvent::ClockStepped(step), Instant::now());
             deferred.clock_stepped = true;
         }
@@ -235,6 +231,7 @@ impl PublishingTask {
         }
         let now = Instant::now();
         match request {
+            PublisherRequest::Event(event) => self.publisher.handle_event(event, now),
             PublisherRequest::Reload(reload) => self.reloader.enqueue(reload),
             PublisherRequest::LoadFinished(load_result, removal_check, stale_serials, reload) => {
                 deferred.targets_changed = self.reloader.handle_load_result(
@@ -266,15 +263,6 @@ impl PublishingTask {
             PublisherRequest::PreviewOverride(change, reply) => {
                 _ = reply.send(overrides::preview::simulate_change(&self.publisher, change, now))
             }
-            PublisherRequest::NodesListed(cluster, list) => {
-                self.publisher.handle_event(PublisherEvent::NodesListed(cluster, list), now)
-            }
-            PublisherRequest::InventoryFailed(cluster) => {
-                self.publisher.handle_event(PublisherEvent::InventoryFailed(cluster), now)
-            }
-            PublisherRequest::QuorumVotes(quorum) => {
-                self.publisher.handle_event(PublisherEvent::QuorumChanged(quorum), now)
-            }
             PublisherRequest::ApplyWrites(writes, head, reply) => {
                 let steps = writes
                     .iter()
@@ -286,9 +274,6 @@ impl PublishingTask {
                 self.publisher.handle_event(PublisherEvent::DynamicUpdate(writes, head), now);
                 deferred.update_reply = Some(reply);
             }
-            PublisherRequest::InitialSync(is_waiting) => {
-                self.publisher.handle_event(PublisherEvent::CatchingUp(is_waiting), now)
-            }
             PublisherRequest::StartDrill(request, reply) => {
                 let snapshot = self.context.snapshot_cell.load();
                 let _ = reply.send(self.drill_runner.start_drill(&request, &self.publisher, &snapshot, now));
@@ -297,15 +282,6 @@ impl PublishingTask {
             PublisherRequest::StopDrill(id, reply) => _ = reply.send(self.drill_runner.cancel_drill(id, now)),
             PublisherRequest::ExportLiveState(reply) => {
                 _ = reply.send(Ok(self.publisher.export_live_state(now)))
-            }
-            PublisherRequest::SigningKeys(plan, signing) => {
-                self.publisher.handle_event(PublisherEvent::KeysChanged(plan, signing), now)
-            }
-            PublisherRequest::ZoneVersion(version) => {
-                self.publisher.handle_event(PublisherEvent::ZoneUpdated(version), now)
-            }
-            PublisherRequest::Rerank(plan, rerankings) => {
-                self.publisher.handle_event(PublisherEvent::Reranked(plan, rerankings), now)
             }
             // Another configuration may have become active since the commit was looked up.
             PublisherRequest::CommitChanged(config, _)

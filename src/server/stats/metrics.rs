@@ -3,7 +3,9 @@
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
-use super::{BalanceStats, ReloadStats, ServerStats, all_down_services};
+use super::counters::ReloadStats;
+use super::shared_state::BalanceStats;
+use super::{ServerStats, all_down_services};
 use steerdns_core::authority::answer::metrics::QueryTotals;
 use steerdns_core::authority::plan::zones::ZoneCounterId;
 use steerdns_core::authority::snapshot::Snapshot;
@@ -35,45 +37,45 @@ impl ServerStats {
         let help = "Start time of the process, in seconds since the Unix epoch.";
         text.family("process_start_time_seconds", MetricKind::Gauge, help)
             .add_sample(&[], self.to_unix_time(self.started).as_secs_f64());
-        let totals = QueryTotals::new(&lock_ignore_poison(&self.query_counters));
-        let answer_labels = lock_ignore_poison(&self.answer_labels).clone();
+        let totals = QueryTotals::new(&lock_ignore_poison(&self.metrics.query_counters));
+        let answer_labels = lock_ignore_poison(&self.metrics.answer_labels).clone();
         totals.write_metrics(&mut text, &answer_labels);
         ConnectionCounters::write_metrics(
-            &lock_ignore_poison(&self.tcp_counters),
+            &lock_ignore_poison(&self.metrics.tcp_counters),
             "steerdns_tcp_",
             "TCP",
             &mut text,
         );
-        if let Some(encrypted) = self.encrypted.get() {
+        if let Some(encrypted) = self.state.encrypted.get() {
             encrypted.write_metrics(&mut text);
         }
         self.write_kernel_drops(&mut text);
-        self.udp.write_metrics(&mut text);
-        self.health.write_metrics(&mut text);
-        self.readiness.write_metrics(&mut text, snapshot);
+        self.metrics.udp.write_metrics(&mut text);
+        self.metrics.health.write_metrics(&mut text);
+        self.state.readiness.write_metrics(&mut text, snapshot);
         self.write_reload_metrics(&mut text);
-        let builtin = self.geo_sources().builtin();
-        write_geoip_metrics(&mut text, &lock_ignore_poison(&self.database_ages), builtin);
-        self.alerts.write_metrics(&mut text);
-        self.evictions.write_metrics(&mut text);
-        self.inventories.write_metrics(&mut text, &snapshot.plan);
+        let builtin = self.state.geo_sources().builtin();
+        write_geoip_metrics(&mut text, &lock_ignore_poison(&self.state.database_ages), builtin);
+        self.state.alerts.write_metrics(&mut text);
+        self.metrics.evictions.write_metrics(&mut text);
+        self.state.inventories.write_metrics(&mut text, &snapshot.plan);
         self.write_git_metrics(&mut text);
         self.write_query_log_metrics(&mut text);
-        self.updates.write_metrics(&mut text);
-        self.auth_failures.write_metrics(&mut text);
+        self.metrics.updates.write_metrics(&mut text);
+        self.metrics.auth_failures.write_metrics(&mut text);
         write_verdict_metrics(&mut text, snapshot);
         write_override_metrics(&mut text, snapshot);
         write_dynamic_record_metrics(&mut text, snapshot);
         write_failback_metrics(&mut text, snapshot);
         write_certificate_metrics(&mut text, snapshot, now);
-        let balance = lock_ignore_poison(&self.balance).clone();
+        let balance = lock_ignore_poison(&self.state.balance).clone();
         if let Some(balance) = balance {
             write_balance_metrics(&mut text, &balance);
         }
         let help = "Longest scheduling delay, in seconds, of any probe or health status update during the \
                     last 10 seconds.";
         text.family("steerdns_probes_behind_seconds", MetricKind::Gauge, help)
-            .add_sample(&[], self.probe_lag(now).as_secs_f64());
+            .add_sample(&[], self.state.probe_lag(now).as_secs_f64());
         let help = "Whether this nameserver suspects that it is isolated from the network (1) or not (0). \
                     While isolation is suspected, the health status of all nodes is frozen.";
         let is_isolated = u64::from(snapshot.isolated_since.is_some());
@@ -101,7 +103,7 @@ impl ServerStats {
     /// Writes the reload counts, whether the last reload was rejected or requires a restart, and when the
     /// configuration was loaded.
     fn write_reload_metrics(&self, text: &mut Exposition) {
-        let ReloadStats { counts, is_rejected: rejected, loaded_at: loaded } = &self.reloads;
+        let ReloadStats { counts, is_rejected: rejected, loaded_at: loaded } = &self.metrics.reloads;
         let help =
             "Total number of configuration reloads, by `outcome`: `taken` (applied) or `refused` (rejected).";
         let mut reloads = text.family("steerdns_reloads_total", MetricKind::Counter, help);
@@ -114,7 +116,7 @@ impl ServerStats {
         text.family("steerdns_reload_refused", MetricKind::Gauge, help).add_sample(&[], rejected);
         let help =
             "Whether a reload has changed settings that take effect only after a restart (1) or not (0).";
-        let is_pending = u64::from(!self.listeners.pending_restart().is_empty());
+        let is_pending = u64::from(!self.state.listeners.pending_restart().is_empty());
         text.family("steerdns_restart_required", MetricKind::Gauge, help).add_sample(&[], is_pending);
         let help = "Time when the active configuration was loaded, in seconds since the Unix epoch.";
         let loaded = self.to_unix_time(*lock_ignore_poison(loaded)).as_secs_f64();
@@ -124,11 +126,11 @@ impl ServerStats {
     /// Writes the fetch counts, and whether a commit is rejected or pinned. Writes nothing without a
     /// repository.
     fn write_git_metrics(&self, text: &mut Exposition) {
-        let Some(repository) = self.repository_state() else { return };
+        let Some(repository) = self.state.repository_state() else { return };
         let help = "Total number of fetches from the Git repository, by `outcome`: `good` (succeeded) or \
                     `failed`.";
         let mut fetches = text.family("steerdns_git_fetches_total", MetricKind::Counter, help);
-        for (outcome, count) in ["good", "failed"].iter().zip(&self.fetches) {
+        for (outcome, count) in ["good", "failed"].iter().zip(&self.metrics.fetches) {
             fetches.add_sample(&[("outcome", outcome)], count.count());
         }
         let help = "Whether the latest commit in the Git repository was rejected (1) or not (0).";
@@ -144,19 +146,19 @@ impl ServerStats {
         let help = "Total number of dnstap messages, by `outcome`: `sent`, or `dropped` because the receiver \
                     was too slow or not connected.";
         text.family("steerdns_dnstap_messages_total", MetricKind::Counter, help)
-            .add_sample(&[("outcome", "sent")], self.dnstap.sent.count())
-            .add_sample(&[("outcome", "dropped")], self.dnstap.dropped.count());
+            .add_sample(&[("outcome", "sent")], self.metrics.dnstap.sent.count())
+            .add_sample(&[("outcome", "dropped")], self.metrics.dnstap.dropped.count());
         let help = "Total number of queries selected for the query log, by `outcome`: `logged`, or `dropped` \
                     because the buffer was full.";
         text.family("steerdns_logged_queries_total", MetricKind::Counter, help)
-            .add_sample(&[("outcome", "logged")], self.query_log[0].count())
-            .add_sample(&[("outcome", "dropped")], self.query_log[1].count());
+            .add_sample(&[("outcome", "logged")], self.metrics.query_log[0].count())
+            .add_sample(&[("outcome", "dropped")], self.metrics.query_log[1].count());
     }
 
     /// Writes the number of UDP queries that the kernel dropped, summed over all sockets and XDP.
     #[cfg(target_os = "linux")]
     fn write_kernel_drops(&self, text: &mut Exposition) {
-        let sockets = lock_ignore_poison(&self.sockets).clone();
+        let sockets = lock_ignore_poison(&self.metrics.sockets).clone();
         let drops: u64 = sockets
             .iter()
             .filter_map(|socket| steerdns_net::udp::options::kernel_drop_count(socket))
@@ -165,7 +167,7 @@ impl ServerStats {
         let help = "Total number of UDP queries dropped by the kernel because a socket or XDP receive queue \
                     was full. Linux only.";
         text.family("steerdns_udp_kernel_drops_total", MetricKind::Counter, help)
-            .add_sample(&[], drops + self.udp.xdp_drops());
+            .add_sample(&[], drops + self.metrics.udp.xdp_drops());
     }
 
     /// Writes nothing, because kernel drops are only counted on Linux.

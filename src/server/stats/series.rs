@@ -15,7 +15,7 @@ impl ServerStats {
     /// Continues the traffic and health time series that an earlier server process recorded in `store`.
     /// Returns the sampler to pass to [`ServerStats::sample_series`].
     pub(crate) fn resume_series(&self, store: SeriesStore) -> SeriesSampler {
-        *lock_ignore_poison(&self.series) = store;
+        *lock_ignore_poison(&self.metrics.series) = store;
         SeriesSampler::new(self.started)
     }
 
@@ -29,20 +29,30 @@ impl ServerStats {
         now: Instant,
         unix_time: Duration,
     ) {
-        let queries = QueryTotals::new(&lock_ignore_poison(&self.query_counters));
-        let reading = CounterReading::new(&queries, &lock_ignore_poison(&self.answer_labels), &self.health);
-        self.alerts.set_cluster_shares(sampler.take_sample(&self.series, snapshot, reading, now, unix_time));
+        let queries = QueryTotals::new(&lock_ignore_poison(&self.metrics.query_counters));
+        let reading = CounterReading::new(
+            &queries,
+            &lock_ignore_poison(&self.metrics.answer_labels),
+            &self.metrics.health,
+        );
+        self.state.alerts.set_cluster_shares(sampler.take_sample(
+            &self.metrics.series,
+            snapshot,
+            reading,
+            now,
+            unix_time,
+        ));
     }
 
     /// Returns a cheap copy of the recorded time series of traffic and node health, which the dashboard's
     /// graphs show.
     pub(crate) fn series(&self) -> SeriesStore {
-        lock_ignore_poison(&self.series).clone()
+        lock_ignore_poison(&self.metrics.series).clone()
     }
 
     /// Returns each cluster's share of traffic, and where the traffic of failed clusters went, as of the last
     /// sample. That is at most about a second ago.
     pub(crate) fn cluster_shares(&self) -> Arc<ClusterShares> {
-        self.alerts.cluster_shares()
+        self.state.alerts.cluster_shares()
     }
 }

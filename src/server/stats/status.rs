@@ -35,9 +35,9 @@ impl ServerStats {
     /// Builds the `/status` response, except for its fleet section and the progress of overrides.
     pub fn build_status(&self, snapshot: &Snapshot, now: Instant) -> ServerStatus {
         let plan = &snapshot.plan;
-        let totals = QueryTotals::new(&lock_ignore_poison(&self.query_counters));
-        let answer_labels = lock_ignore_poison(&self.answer_labels).clone();
-        let probe_lag = self.probe_lag(now);
+        let totals = QueryTotals::new(&lock_ignore_poison(&self.metrics.query_counters));
+        let answer_labels = lock_ignore_poison(&self.metrics.answer_labels).clone();
+        let probe_lag = self.state.probe_lag(now);
         let shares = self.cluster_shares();
         let served = ViewerImpactAnalyzer::new(snapshot);
         let alert = |(alert, stage): &(Alert, AlertStage)| {
@@ -48,7 +48,7 @@ impl ServerStats {
             id: Arc::clone(&commit.id),
             modified: commit.is_modified,
         };
-        let overview = self.alerts.summarize_problems(snapshot, now, self.to_unix_time(now));
+        let overview = self.state.alerts.summarize_problems(snapshot, now, self.to_unix_time(now));
         ServerStatus {
             summary: overview.one_line_summary(),
             server: std::str::from_utf8(&plan.settings.nsid)
@@ -58,18 +58,18 @@ impl ServerStats {
             version: plan.settings.version.to_string(),
             uptime_s: now.saturating_duration_since(self.started).as_secs(),
             loaded_s_ago: now
-                .saturating_duration_since(*lock_ignore_poison(&self.reloads.loaded_at))
+                .saturating_duration_since(*lock_ignore_poison(&self.metrics.reloads.loaded_at))
                 .as_secs(),
             commit: snapshot.commit.as_ref().map(commit),
-            repository: self.repository_state().map(|repository| repository_status(&repository)),
+            repository: self.state.repository_state().map(|repository| repository_status(&repository)),
             warming: snapshot.is_warming_up,
-            withdrawn: self.readiness.withdrawal(),
-            shutting_down: self.readiness.is_shutting_down(),
+            withdrawn: self.state.readiness.withdrawal(),
+            shutting_down: self.state.readiness.is_shutting_down(),
             doubting_s: snapshot.isolated_since.map(|since| now.saturating_duration_since(since).as_secs()),
             probes_behind_s: (probe_lag >= LAG_ALERT_THRESHOLD).then_some(probe_lag.as_secs_f64()),
-            udp: self.udp.active_engine(),
+            udp: self.metrics.udp.active_engine(),
             account: overview,
-            alerts: self.alerts.stages().values().map(alert).collect(),
+            alerts: self.state.alerts.stages().values().map(alert).collect(),
             answered: totals.answered_count(),
             answers_by_cluster: by_cluster
                 .map(|((cluster, reason), answers)| status::ClusterAnswerCount {
@@ -80,6 +80,7 @@ impl ServerStats {
                 .collect(),
             share_window: shares.window,
             players: self
+                .state
                 .encrypted
                 .get()
                 .map(|encrypted| encrypted.player_status(self.to_unix_time(now).as_secs())),
@@ -88,10 +89,10 @@ impl ServerStats {
             clusters: self.cluster_statuses(snapshot, &shares, now),
             capacity_short: snapshot.rank_adjustments.shortage,
             overrides: self.override_statuses(snapshot, now),
-            restart_required: self.listeners.pending_restart(),
-            unwritten: file_fault_statuses(&self.write_errors().faults()),
-            inventories: self.inventories.statuses(plan, unix_now()),
-            unusable: file_fault_statuses(&lock_ignore_poison(&self.unusable_files)),
+            restart_required: self.state.listeners.pending_restart(),
+            unwritten: file_fault_statuses(&self.state.write_errors.faults()),
+            inventories: self.state.inventories.statuses(plan, unix_now()),
+            unusable: file_fault_statuses(&lock_ignore_poison(&self.state.unusable_files)),
             fleet: serde_json::Value::Null,
         }
     }
@@ -104,9 +105,9 @@ impl ServerStats {
         shares: &ClusterShares,
         now: Instant,
     ) -> Vec<status::ClusterStatus> {
-        let balance = lock_ignore_poison(&self.balance).clone();
+        let balance = lock_ignore_poison(&self.state.balance).clone();
         let balance = balance.as_ref().filter(|balance| Arc::ptr_eq(&balance.plan, &snapshot.plan));
-        let mismatches = self.segment_mismatches(snapshot, now);
+        let mismatches = self.state.segment_mismatches(snapshot, now);
         let clusters =
             snapshot.plan.inventory.clusters.iter().zip(&snapshot.pools).zip(collect_node_states(snapshot));
         let cluster = |(index, ((cluster, pools), nodes)): (
@@ -163,7 +164,7 @@ impl ServerStats {
     /// with scheduled ones last. Leaves their drain progress unset.
     pub(crate) fn override_statuses(&self, snapshot: &Snapshot, now: Instant) -> Vec<status::OverrideStatus> {
         let to_status = |live_override: &Arc<RuntimeOverride>| status::OverrideStatus {
-            is_persisted: !self.write_errors().is_change_unsaved(OVERRIDES_FILE, live_override.since),
+            is_persisted: !self.state.write_errors.is_change_unsaved(OVERRIDES_FILE, live_override.since),
             ..override_status(live_override, &snapshot.plan, now)
         };
         let scheduled = snapshot.scheduled.iter().map(|live_override| status::OverrideStatus {

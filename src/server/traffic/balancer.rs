@@ -6,14 +6,13 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant, SystemTime};
 
-use crate::context::ServerContext;
+use crate::context::{ServerContext, SharedQuality, lock_quality};
 use crate::fleet::FleetHandle;
-use crate::publishing::requests::PublisherRequest;
 use crate::state_writer::StateWriter;
 use steerdns_core::authority::plan::Plan;
+use steerdns_core::authority::publisher::PublisherEvent;
 use steerdns_core::authority::rerank::{RerankMeasurements, Reranker, collect_learned_demand};
 use steerdns_core::authority::snapshot::Snapshot;
-use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::health::quality::{QualityMonitor, compute_path_quality};
 use steerdns_core::health::target::TargetKey;
 use steerdns_core::health::verdict::Verdict;
@@ -28,14 +27,6 @@ const FIRST_LATENCY_SAVE_INTERVAL: Duration = Duration::from_secs(300);
 const MAX_LATENCY_SAVE_INTERVAL: Duration = Duration::from_secs(3600);
 /// How often learned loads are persisted. They are only valid for a few minutes.
 const LOAD_SAVE_INTERVAL: Duration = Duration::from_secs(60);
-
-/// Latencies and loads measured by probes or reported by nodes. The balancer reads them once per second.
-pub(crate) type SharedQuality = Arc<Mutex<QualityMonitor>>;
-
-/// Locks the shared latency, loss and load measurements of the nodes, ignoring mutex poisoning.
-pub(crate) fn lock_quality(quality: &SharedQuality) -> std::sync::MutexGuard<'_, QualityMonitor> {
-    lock_ignore_poison(quality)
-}
 
 /// Creates the shared store of latency, loss and load measurements, seeded with the usual latency to each of
 /// the plan's probed nodes, as saved in the state directory.
@@ -101,7 +92,7 @@ pub(crate) async fn run_balancer(context: ServerContext, fleet: FleetHandle) {
             );
             reranker = Reranker::default();
             // Clear the active rerankings, because nothing else would undo them.
-            if !requests.send(PublisherRequest::Rerank(plan, Arc::default())).await {
+            if !requests.send_event(PublisherEvent::Reranked(plan, Arc::default())).await {
                 break;
             }
             continue;
@@ -114,8 +105,8 @@ pub(crate) async fn run_balancer(context: ServerContext, fleet: FleetHandle) {
             || has_shortage_changed(rerankings.shortage, last.shortage);
         learned_loads = collect_learned_demand(&plan, &rerankings);
         let rerankings = Arc::new(rerankings);
-        stats.set_balance(&plan, &rerankings, measurements.paths);
-        if has_changed && !requests.send(PublisherRequest::Rerank(plan, rerankings)).await {
+        stats.state.set_balance(&plan, &rerankings, measurements.paths);
+        if has_changed && !requests.send_event(PublisherEvent::Reranked(plan, rerankings)).await {
             break;
         }
     }
@@ -180,10 +171,10 @@ mod tests {
     use tokio::sync::watch;
 
     use super::*;
-    use crate::admin::audit_log::AuditLog;
-    use crate::dynamic_update::committer::UpdateCommitter;
+    use crate::audit_log::AuditLog;
+    use crate::journal::committer::UpdateCommitter;
     use crate::process::threads::spawn_named;
-    use crate::publishing::requests::PublisherSender;
+    use crate::requests::PublisherSender;
     use crate::stats::ServerStats;
     use steerdns_core::authority::plan::ServiceGroup;
     use steerdns_core::authority::snapshot::SnapshotCell;
@@ -228,7 +219,11 @@ mod tests {
             shutdown,
         };
         let running = tokio::spawn(run_balancer(context, FleetHandle::default()));
-        let Some(PublisherRequest::Rerank(reranked_plan, rerankings)) = received.recv().await else {
+        let Some(crate::requests::PublisherRequest::Event(PublisherEvent::Reranked(
+            reranked_plan,
+            rerankings,
+        ))) = received.recv().await
+        else {
             panic!("expected a rerank request")
         };
         assert!(Arc::ptr_eq(&reranked_plan, &plan));

@@ -10,9 +10,8 @@ use std::time::Instant;
 use serde_json::json;
 use tokio::sync::watch;
 
-use super::drill_requests::{matching_addresses, resolve_selectors};
-use crate::alerts::unix_now;
-use crate::listeners::random_u64;
+use super::drill_targets::{matching_addresses, resolve_selectors};
+use crate::process::random_u64;
 use crate::stats::ServerStats;
 use steerdns_config::text::duration;
 use steerdns_core::authority::impact::clients::{describe_names_losing_answers, find_routes_losing_answers};
@@ -32,6 +31,7 @@ use steerdns_io::admin::requests::DrillRequest;
 use steerdns_io::admin::responses::{
     DrillAddressTimes, DrillDescription, DrillService, DrillState, DrillStatus, DrillTargetTimes,
 };
+use steerdns_io::clock::unix_now;
 use steerdns_io::probe::runner::DrillReceiver;
 
 /// Maximum number of targets, and of addresses, listed in a report.

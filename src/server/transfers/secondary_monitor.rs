@@ -39,11 +39,11 @@ pub(crate) async fn monitor_secondaries(
         tick.tick().await;
         let (snapshot, now) = (arc_swap::Guard::into_inner(snapshot_cell.load()), Instant::now());
         let lagging = {
-            let mut secondaries = stats.secondaries();
+            let mut secondaries = stats.state.secondaries();
             secondaries.sync_with_snapshot(&snapshot, now);
             secondaries.collect_lagging(is_in_fleet, now)
         };
-        stats.set_lagging_secondaries(lagging);
+        stats.state.set_lagging_secondaries(lagging);
         // A round takes longer than `SOA_POLL_INTERVAL` if many secondaries do not respond.
         if now.duration_since(last_poll) >= SOA_POLL_INTERVAL
             && poll_task.as_ref().is_none_or(JoinHandle::is_finished)
@@ -74,13 +74,18 @@ async fn poll_secondaries(
                 let (origin, address) = (version.origin(), secondary.address);
                 let response = query_soa(origin, &secondary, &sources).await;
                 let needs_notify = {
-                    let (mut secondaries, now) = (stats.secondaries(), Instant::now());
+                    let (mut secondaries, now) = (stats.state.secondaries(), Instant::now());
                     secondaries.record_soa_result(origin, address, response, now);
                     secondaries.needs_notify(origin, address, is_in_fleet, now)
                 };
                 if needs_notify {
                     let is_accepted = send_notify(&version, &secondary, sources).await;
-                    stats.secondaries().record_notify_result(origin, address, is_accepted, Instant::now());
+                    stats.state.secondaries().record_notify_result(
+                        origin,
+                        address,
+                        is_accepted,
+                        Instant::now(),
+                    );
                 }
                 drop(permit);
             });

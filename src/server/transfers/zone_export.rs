@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! publishing --changed--> run_zone_export: at most once per second, a new version of each zone with generated serials
-//!    --PublisherRequest::ZoneVersion--> publishing --StateChanges--> NotifySender: NOTIFY to each secondary;
+//!    --PublisherEvent::ZoneUpdated--> publishing --StateChanges--> NotifySender: NOTIFY to each secondary;
 //!                                                                    a newer NOTIFY for a zone replaces an older one
 //! ```
 //!
@@ -22,7 +22,7 @@ use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 
-use crate::publishing::requests::{PublisherRequest, PublisherSender};
+use crate::requests::PublisherSender;
 use crate::state_writer::StateWriter;
 use crate::stats::ServerStats;
 use steerdns_core::authority::export::dynamic::build_incremental_version;
@@ -32,6 +32,7 @@ use steerdns_core::authority::export::{
 };
 use steerdns_core::authority::plan::Plan;
 use steerdns_core::authority::plan::zones::NotifyTarget;
+use steerdns_core::authority::publisher::PublisherEvent;
 use steerdns_core::authority::snapshot::{Snapshot, SnapshotCell};
 use steerdns_core::dns::dnssec::signer::SigningState;
 use steerdns_core::dns::wire::name::Name;
@@ -221,7 +222,7 @@ pub(crate) async fn run_zone_export(
         match task.await {
             Ok(versions) => {
                 for version in versions {
-                    requests.send(PublisherRequest::ZoneVersion(version)).await;
+                    requests.send_event(PublisherEvent::ZoneUpdated(version)).await;
                 }
             }
             Err(error) => {
@@ -350,7 +351,7 @@ impl NotifySender {
         let (zone, sources) = (version.origin().clone(), sources_for_destination(to, &self.sources));
         let task = self.runtime.spawn(async move {
             let is_accepted = send_notify(&version, &secondary, sources).await;
-            stats.secondaries().record_notify_result(version.origin(), to, is_accepted, Instant::now());
+            stats.state.secondaries().record_notify_result(version.origin(), to, is_accepted, Instant::now());
         });
         if let Some(last) = self.in_flight.insert((zone, to), task) {
             last.abort();

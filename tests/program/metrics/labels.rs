@@ -120,7 +120,7 @@ fn names_over_the_label_limit_are_counted_as_other() {
 fn only_a_failure_detected_after_the_ttl_counts_as_a_missed_deadline() {
     let mut plan = MemoryFiles::default().load().unwrap().plan;
     let stats = ServerStats::new(Instant::now());
-    stats.register_plan(&mut plan);
+    stats.metrics.register_plan(&mut plan);
     let mut sim = SimServer::from_plan(Arc::new(plan));
     sim.bring_all_up();
     let mut missed_after = |silence_secs: u64, cluster: &str| {
@@ -130,7 +130,7 @@ fn only_a_failure_detected_after_the_ttl_counts_as_a_missed_deadline() {
         sim.advance(Duration::from_secs(silence_secs));
         sim.bring_down(&target);
         let transitions = sim.changes.iter().flat_map(|changes| &changes.verdicts);
-        transitions.for_each(|transition| stats.record_verdict_change(transition, sim.now));
+        transitions.for_each(|transition| stats.metrics.record_verdict_change(transition, sim.now));
         let text = stats.render_metrics(&sim.snapshot, sim.now).into_text();
         let line = text.lines().find_map(|line| line.strip_prefix("steerdns_promises_broken_total "));
         line.unwrap().parse::<u64>().unwrap()

@@ -16,7 +16,6 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
-use crate::publishing::requests::OperatorConfirmation;
 use crate::state_writer::StateWriter;
 use steerdns_config::diagnostic::Diagnostic;
 use steerdns_config::server::{RemovalPolicy, ServerConfig};
@@ -29,6 +28,18 @@ use steerdns_core::observability::alert::large_removal::{CONFIRM_COMMAND, LargeR
 use steerdns_core::topology::cluster::NodeAddress;
 use steerdns_io::load::LoadedConfig;
 use steerdns_io::state::{self, REMOVAL_BASELINE_FILE, StoredRemovalBaseline};
+
+/// An operator's decision about a destructive change.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum OperatorConfirmation {
+    /// The operator has not confirmed anything.
+    #[default]
+    Unconfirmed,
+    /// The removals are intended.
+    Accepted,
+    /// Restore the last good configuration, regardless of the files on disk.
+    LastGood,
+}
 
 /// What a new configuration serves, and what it removes.
 #[derive(Debug, Default)]

@@ -4,7 +4,6 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use super::read_credentials;
 use steerdns_config::server::ServerConfig;
 use steerdns_config::server::fleet::FleetConfig;
 use steerdns_config::text::file_kind::FileKind;
@@ -45,7 +44,7 @@ pub(crate) fn alert_server_name(config: &ServerConfig) -> Arc<str> {
 ///
 /// # Errors
 /// The credentials are missing, unusable or for another name. The message says how to fix that.
-pub(super) fn load_credentials(state_dir: &Path, settings: &FleetConfig) -> Result<FleetCredentials, String> {
+pub(crate) fn load_credentials(state_dir: &Path, settings: &FleetConfig) -> Result<FleetCredentials, String> {
     let name = member_name(settings);
     if let Some(path) = &settings.ca_key_file {
         return issue_own_credentials(state_dir, &name, path);
@@ -96,5 +95,26 @@ fn issue_own_credentials(
         target: "steerdns::server::fleet",
         "issued a fleet certificate for {name} with the CA key `{path}`"
     );
+    Ok(credentials)
+}
+
+/// Reads the fleet credentials from the state directory.
+///
+/// # Errors
+/// The credentials are missing or corrupt. The message says how to fix that.
+pub fn read_credentials(state_dir: &Path) -> Result<FleetCredentials, String> {
+    let text = state::read_credentials(state_dir)?;
+    let missing = "no fleet certificate found; run `steerdns fleet init` to create a fleet, or \
+        `steerdns fleet join` to join an existing fleet (get a token with `steerdns fleet add`)";
+    let corrupt = |reason: String| {
+        let path = state_dir.join(state::CREDENTIALS_FILE);
+        format!(
+            "{} is corrupt ({reason}); restore it from a backup, or rejoin with `steerdns fleet join`",
+            path.display()
+        )
+    };
+    let credentials: FleetCredentials =
+        serde_json::from_str(&text.ok_or(missing)?).map_err(|error| corrupt(error.to_string()))?;
+    credentials.signer().map_err(corrupt)?;
     Ok(credentials)
 }

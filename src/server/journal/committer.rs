@@ -10,8 +10,9 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::audit::UpdateAuditor;
 use super::store::{JournalStore, ReplicationPolicy};
-use crate::admin::audit_log::AuditLog;
-use crate::publishing::requests::{self, PublisherRequest, PublisherSender};
+use crate::audit_log::AuditLog;
+use crate::error;
+use crate::requests::{PublisherRequest, PublisherSender};
 use steerdns_core::authority::answer::worker::UpdateResponse;
 use steerdns_core::authority::snapshot::{Snapshot, SnapshotCell};
 use steerdns_core::authority::update::acme_journal;
@@ -34,10 +35,10 @@ const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(5);
 /// The response while the server is shutting down.
 const SHUTTING_DOWN: UpdateResponse = UpdateResponse {
     rcode: rcode::SERVFAIL,
-    error: Some(&ExtendedError { code: EDE_OTHER, text: requests::SHUTTING_DOWN }),
+    error: Some(&ExtendedError { code: EDE_OTHER, text: error::SHUTTING_DOWN }),
 };
 /// The response when the disk write fails. Nothing is changed in that case (RFC 2136 §3.5).
-pub(super) const PERSIST_FAILED: UpdateResponse = UpdateResponse {
+pub(crate) const PERSIST_FAILED: UpdateResponse = UpdateResponse {
     rcode: rcode::SERVFAIL,
     error: Some(&ExtendedError {
         code: EDE_OTHER,
@@ -78,7 +79,7 @@ pub(crate) struct UpdateCommitter {
     pub(crate) journal: Arc<Mutex<RecordJournal>>,
     /// The replication rules that the fleet allows for local changes.
     pub(crate) policy: Arc<Mutex<ReplicationPolicy>>,
-    pub(super) auditor: Arc<UpdateAuditor>,
+    pub(crate) auditor: Arc<UpdateAuditor>,
 }
 
 impl CommittedChange {
@@ -122,7 +123,7 @@ impl UpdateCommitter {
     /// Persists and activates a change to dynamic records that was requested from this server rather than
     /// replicated from a peer. `derive_edits` computes the edits from a snapshot that includes all earlier
     /// changes, or rejects the change.
-    pub(super) async fn commit_local(
+    pub(crate) async fn commit_local(
         &self,
         derive_edits: impl FnOnce(&Snapshot) -> Result<Vec<RrSetEdit>, UpdateRejection> + Send + 'static,
     ) -> Result<CommittedChange, UpdateRejection> {

@@ -1,6 +1,8 @@
 //! Runtime overrides: validates requests, describes their effect on clients, and persists them.
 #![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
+pub(crate) mod failback;
+pub(crate) mod lost;
 pub(crate) mod preview;
 mod start_time;
 
@@ -13,14 +15,11 @@ use std::time::{Duration, Instant, SystemTime};
 use serde_json::json;
 
 pub use self::start_time::format_time_remaining;
-use super::failback;
-use crate::alerts::unix_now;
-use crate::publishing::requests::ReplySender;
+use crate::error::ReplySender;
 use crate::state_writer::StateWriter;
 use crate::stats::ServerStats;
 use steerdns_config::clusters::selectors::resolve_selector;
-use steerdns_config::text::duration;
-use steerdns_config::text::wording;
+use steerdns_config::text::{duration, wording};
 use steerdns_core::authority::impact::clients::{describe_names_losing_answers, find_routes_losing_answers};
 use steerdns_core::authority::impact::estimate::{ClusterEstimate, FailoverEstimate, estimate_failover};
 use steerdns_core::authority::impact::last_resort::find_last_resort_clusters;
@@ -35,6 +34,7 @@ use steerdns_core::topology::cluster::{ClusterId, OverrideKind};
 use steerdns_io::admin::error::AdminError;
 use steerdns_io::admin::events::EventKind;
 use steerdns_io::admin::requests::OverrideRequest;
+use steerdns_io::clock::unix_now;
 use steerdns_io::state::{self, OVERRIDES_FILE};
 
 /// Maximum duration of an override. A longer one must be open-ended or set in the configuration.

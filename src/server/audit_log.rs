@@ -6,14 +6,15 @@ use std::sync::{Arc, Mutex};
 
 use serde_json::Value;
 
-use crate::alerts::unix_now;
 use crate::history::HistoryWriter;
-use crate::publishing::requests::{OperatorConfirmation, PublisherRequest, PublisherSender};
+use crate::removal_guard::OperatorConfirmation;
+use crate::requests::{PublisherRequest, PublisherSender};
 use crate::state_writer::StateWriter;
 use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_io::admin::backend::{AuditActor, AuditContext};
 use steerdns_io::admin::error::AdminError;
 use steerdns_io::admin::token_auth::AuthFailureReport;
+use steerdns_io::clock::unix_now;
 use steerdns_io::state::{self, AUDIT_FILE};
 
 /// Maximum number of entries buffered while the disk is unwritable. Beyond that, the oldest are dropped.

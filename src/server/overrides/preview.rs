@@ -6,11 +6,8 @@ use std::time::Instant;
 
 use super::{
     MAX_LISTED_CLUSTERS, MAX_LISTED_TARGETS, describe_new_last_resorts, describe_unserved_clients,
-    prepare_change, validate_request,
+    prepare_change,
 };
-use crate::alerts::unix_now;
-use crate::publishing::handle::ServerHandle;
-use crate::publishing::requests::{PublisherRequest, shutting_down};
 use steerdns_config::text::{duration, wording};
 use steerdns_core::authority::impact::estimate::{EstimatedMove, estimate_failover};
 use steerdns_core::authority::publisher::Publisher;
@@ -20,7 +17,6 @@ use steerdns_core::observability::shares::{ClusterShare, ClusterShareBasis, Clus
 use steerdns_core::topology::cluster::{ClusterId, Inventory};
 use steerdns_io::admin::error::AdminError;
 use steerdns_io::admin::override_preview::{OverrideAction, OverridePreview, PreviewedMove};
-use steerdns_io::admin::requests::OverrideRequest;
 
 /// How far below 1 the fractions of a cluster's clients may add up, because of rounding, and still count as all
 /// of them.
@@ -39,37 +35,19 @@ pub(crate) struct SimulatedOverride {
     removes_last_node: bool,
 }
 
-impl ServerHandle {
-    /// Predicts which clients would move if an operator now drained the nodes that `target` selects, or
-    /// cleared their override. Changes nothing. Blocks, and can be slow.
-    ///
-    /// # Errors
-    /// Fails if the change itself would be rejected, for example because the target matches nothing.
-    pub(crate) fn preview_override(
-        &self,
+impl SimulatedOverride {
+    pub(crate) fn into_preview(
+        self,
         action: OverrideAction,
-        target: &str,
-    ) -> Result<OverridePreview, AdminError> {
-        let request = OverrideRequest {
-            target: target.into(),
-            verdict: action.keyword().into(),
-            why: "preview".into(),
-            who: String::new(),
-            length: String::new(),
-            at: String::new(),
-            here: false,
-            yes: false,
-        };
-        let change = validate_request(&request, Instant::now(), unix_now()).map_err(AdminError::invalid)?;
-        let simulated =
-            self.context.requests.try_call_blocking(|reply| PublisherRequest::PreviewOverride(change, reply));
-        let SimulatedOverride { change, snapshots, mut warnings, mut notes, removes_last_node } =
-            simulated.unwrap_or_else(|| Err(shutting_down()))?;
+        shares: &ClusterShares,
+        is_fleet_wide: bool,
+    ) -> OverridePreview {
+        let SimulatedOverride { change, snapshots, mut warnings, mut notes, removes_last_node } = self;
         let [before, after] = &*snapshots;
-        let (inventory, shares) = (&before.plan.inventory, self.context.stats.cluster_shares());
-        let (moves, share_basis) = predict_moves(before, after, &shares);
+        let inventory = &before.plan.inventory;
+        let (moves, share_basis) = predict_moves(before, after, shares);
         if share_basis == ClusterShareBasis::AddressSpace && !moves.is_empty() {
-            notes.extend(describe_query_shares(change.target(), inventory, &shares));
+            notes.extend(describe_query_shares(change.target(), inventory, shares));
         }
         if !removes_last_node {
             warnings.extend(describe_unserved_clients(before, after));
@@ -78,15 +56,15 @@ impl ServerHandle {
         if action == OverrideAction::Clear {
             notes.extend(describe_remaining_overrides(change.target(), after));
         }
-        Ok(OverridePreview {
+        OverridePreview {
             node_count: change.target().count_matching_nodes(inventory),
-            is_fleet_wide: self.fleet.get().is_some(),
+            is_fleet_wide,
             moves,
             share_basis,
             warnings,
             notes,
             removes_last_node,
-        })
+        }
     }
 }
 

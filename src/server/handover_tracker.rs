@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::sync::Notify;
 
-use crate::admin::audit_log::AuditLog;
+use crate::audit_log::AuditLog;
 use steerdns_config::server::ServerConfig;
 use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_io::admin::backend::AuditContext;
@@ -24,16 +24,16 @@ const DEFAULT_LOAD_TIMEOUT: Duration = Duration::from_secs(300);
 /// An accepted request for a handover.
 #[derive(Clone, Debug)]
 pub struct HandoverJob {
-    pub(super) audit: AuditContext,
+    pub(crate) audit: AuditContext,
     /// How long the new process may take to load the configuration.
-    pub(super) timeout: Duration,
+    pub(crate) timeout: Duration,
 }
 
 /// The handover state of one server.
 #[derive(Debug)]
 pub(crate) struct HandoverTracker {
     /// The settings that the server started with.
-    pub(super) startup_config: Arc<ServerConfig>,
+    pub(crate) startup_config: Arc<ServerConfig>,
     audit_log: Arc<AuditLog>,
     progress: Mutex<HandoverProgress>,
     job_queued: Notify,
@@ -115,13 +115,13 @@ impl HandoverTracker {
 
     /// Permits handovers (replacing this server process with a new one without downtime), unless there is an
     /// `obstacle`, which says why they cannot work.
-    pub(super) fn enable(&self, obstacle: Option<&'static str>) {
+    pub(crate) fn enable(&self, obstacle: Option<&'static str>) {
         self.lock().obstacle = obstacle;
     }
 
     /// Waits until an operator requests that a new server process replace this one (`steerdns replace`), and
     /// returns that request.
-    pub(super) async fn next_job(&self) -> HandoverJob {
+    pub(crate) async fn next_job(&self) -> HandoverJob {
         loop {
             let job = self.lock().job.take();
             match job {
@@ -133,7 +133,7 @@ impl HandoverTracker {
 
     /// Ends the current handover with `result`: logs it, records it in the audit log for the operator in
     /// `audit`, and reports it to the waiting command.
-    pub(super) async fn finish(&self, audit: AuditContext, result: Result<String, String>) {
+    pub(crate) async fn finish(&self, audit: AuditContext, result: Result<String, String>) {
         let (state, outcome) = match result.clone() {
             Ok(outcome) => {
                 tracing::info!(target: "steerdns::server::handover", "{outcome}");
@@ -159,7 +159,7 @@ impl HandoverTracker {
 
     /// Duplicates the descriptor of the control socket's listener, to pass it to the new server process that
     /// replaces this one. Fails if the control socket is not open.
-    pub(super) fn clone_control_listener(&self) -> io::Result<OwnedFd> {
+    pub(crate) fn clone_control_listener(&self) -> io::Result<OwnedFd> {
         let listener = self.control_listener.get();
         listener
             .ok_or_else(|| io::Error::other("the control socket is not open"))?

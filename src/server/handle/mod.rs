@@ -1,18 +1,24 @@
 //! Executes operator requests that arrive through the control socket, the admin listener or a signal.
 #![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
+pub(crate) mod drain_progress;
+pub(crate) mod drills;
+mod preview;
+
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tokio::sync::oneshot;
 
-use super::requests::{OperatorConfirmation, PublisherRequest, shutting_down};
-use crate::config::git_sync::GitSyncCommand;
 use crate::context::ServerContext;
 use crate::dynamic_update::UpdateService;
+use crate::error::shutting_down;
 use crate::fleet::FleetHandle;
-use crate::handover::tracker::HandoverTracker;
-use crate::traffic::overrides::{sanitize_line, validate_request};
+use crate::handover_tracker::HandoverTracker;
+use crate::overrides::{sanitize_line, validate_request};
+use crate::removal_guard::OperatorConfirmation;
+use crate::requests::PublisherRequest;
+use crate::requests::git_sync::GitSyncCommand;
 use steerdns_core::health::overrides::OverrideChange;
 use steerdns_io::admin::backend::AuditContext;
 use steerdns_io::admin::error::AdminError;
@@ -98,7 +104,7 @@ impl ServerHandle {
         // Take the fleet lock only now, because git can be slow and a drain must not wait for it.
         let Some(fleet) = fleet else { return Ok(self.append_fleet_warning(message, local_only)) };
         let fleet_guard = fleet.lock_commands().await;
-        let git_status = self.context.stats.repository_state();
+        let git_status = self.context.stats.state.repository_state();
         let replication = fleet_guard.propagate_rollback(
             git_status.as_ref().and_then(|git_status| git_status.pin.as_ref()),
             &operator,

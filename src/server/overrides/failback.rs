@@ -6,7 +6,6 @@ use std::time::{Instant, SystemTime};
 
 use serde_json::json;
 
-use crate::alerts::unix_now;
 use crate::state_writer::StateWriter;
 use crate::stats::ServerStats;
 use steerdns_config::text::duration;
@@ -14,6 +13,7 @@ use steerdns_core::authority::publisher::Publisher;
 use steerdns_core::authority::publisher::changes::{ClientLimitEvent, FailbackEvent};
 use steerdns_core::health::overrides::{ClearScope, NodeSelector};
 use steerdns_io::admin::events::EventKind;
+use steerdns_io::clock::unix_now;
 use steerdns_io::state::{self, FAILBACKS_FILE};
 
 /// Returns one line for the operator about each failed cluster that is waiting for manual failback and gets

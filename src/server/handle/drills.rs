@@ -1,18 +1,16 @@
 //! Handles operator requests to start, poll and stop a drill (a simulated node failure).
 
-use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::publishing::handle::ServerHandle;
-use crate::publishing::requests::PublisherRequest;
-use steerdns_config::clusters::selectors::resolve_selector;
+use crate::handle::ServerHandle;
+use crate::requests::PublisherRequest;
+use crate::traffic::drill_targets::{matching_addresses, resolve_selectors};
 use steerdns_core::authority::impact::clients::select_monitored_queries;
-use steerdns_core::authority::plan::{Plan, ServiceRoute};
+use steerdns_core::authority::plan::ServiceRoute;
 use steerdns_core::authority::snapshot::Snapshot;
 use steerdns_core::health::overrides::NodeSelector;
-use steerdns_core::topology::cluster::Inventory;
 use steerdns_core::topology::cluster::IpFamily;
 use steerdns_io::admin::backend::AuditContext;
 use steerdns_io::admin::error::AdminError;
@@ -22,8 +20,6 @@ use steerdns_io::admin::responses::{DrillDescription, DrillStatus, DrillTestQuer
 /// How often the drill command polls for a report. Much shorter than
 /// [`DRILL_POLL_TIMEOUT`](steerdns_core::health::drill::DRILL_POLL_TIMEOUT).
 pub const DRILL_POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Maximum number of targets in one request.
-const MAX_KILL_TARGETS: usize = 100;
 
 /// Starts a drill (a simulated node failure) and records it in the audit log, or only reports its effect in a
 /// dry run. The report lists queries whose answers contain the affected nodes, so that a client can measure
@@ -102,25 +98,6 @@ fn local_query_address(listen_addr: SocketAddr) -> SocketAddr {
     SocketAddr::new(ip, listen_addr.port())
 }
 
-/// Parses `kill`, the nodes whose failure a drill should simulate, and resolves them against the configured
-/// clusters and nodes in `inventory`, for example `sin-1` to `sin/sin-1`.
-pub(crate) fn resolve_selectors(
-    kill: &[String],
-    inventory: &Inventory,
-) -> Result<Vec<NodeSelector>, AdminError> {
-    let selector = |text: &String| {
-        let selector = NodeSelector::parse(text).map_err(AdminError::invalid)?;
-        resolve_selector(&selector, inventory).map_err(|error| AdminError::not_found(error.to_string()))
-    };
-    match kill.len() {
-        0 => Err(AdminError::invalid("a target is required (for example, `--kill sin/sin-1`)")),
-        1..=MAX_KILL_TARGETS => kill.iter().map(selector).collect(),
-        _ => Err(AdminError::invalid(format!(
-            "too many targets (maximum {MAX_KILL_TARGETS}); use a pattern to match several nodes"
-        ))),
-    }
-}
-
 /// Returns DNS queries with which to observe a drill (a simulated node failure): when sent from `resolver`,
 /// they are currently answered with the nodes that `kill` selects to fail.
 fn build_test_queries(snapshot: &Snapshot, kill: &[NodeSelector], resolver: IpAddr) -> Vec<DrillTestQuery> {
@@ -142,24 +119,4 @@ fn build_test_queries(snapshot: &Snapshot, kill: &[NodeSelector], resolver: IpAd
         client: affected.client.map(|(address, prefix_len)| format!("{address}/{prefix_len}")),
     });
     queries.collect()
-}
-
-/// Maps each IP address of the nodes that match a selector in `kill` (the nodes whose failure is to be
-/// simulated) to its cluster key and node key.
-pub(crate) fn matching_addresses(
-    plan: &Plan,
-    kill: &[NodeSelector],
-) -> BTreeMap<IpAddr, (Arc<str>, Arc<str>)> {
-    let mut matched = BTreeMap::new();
-    for cluster in &plan.inventory.clusters {
-        for node in cluster
-            .nodes
-            .iter()
-            .filter(|node| kill.iter().any(|selector| selector.matches_node(cluster, node)))
-        {
-            let keys = (Arc::clone(&cluster.key), Arc::clone(&node.key));
-            matched.extend(node.addresses.iter().map(|address| (address.ip, keys.clone())));
-        }
-    }
-    matched
 }

@@ -185,11 +185,15 @@ impl JournalStore {
         // A disk that fails slowly takes at most half of the commit task's time.
         self.rewrite_at = result.is_err().then(|| Instant::now() + started_at.elapsed());
         match &result {
-            Ok(()) if self.stats.write_errors().record_success(JOURNAL_FILE, Instant::now()) => {
+            Ok(()) if self.stats.state.write_errors.record_success(JOURNAL_FILE, Instant::now()) => {
                 tracing::info!(target: "steerdns::server::writing::store", "`{JOURNAL_FILE}` is writable again")
             }
             Err(error)
-                if self.stats.write_errors().record_failure(JOURNAL_FILE, &error.to_string(), unix_now()) =>
+                if self.stats.state.write_errors.record_failure(
+                    JOURNAL_FILE,
+                    &error.to_string(),
+                    unix_now(),
+                ) =>
             {
                 tracing::error!(
                     target: "steerdns::server::writing::store",
@@ -295,7 +299,7 @@ impl JournalStore {
 fn report_loss(stats: &ServerStats, condition: &str) {
     let consequence =
         "dynamic records may be missing until they are resent by update clients or synced from the fleet";
-    stats.record_corrupt_file(
+    stats.state.record_corrupt_file(
         JOURNAL_FILE,
         &format!("{JOURNAL_FILE} was {condition} at startup: {consequence}"),
         unix_now(),

@@ -1,51 +1,39 @@
 //! Requests to the publishing task, which arrive on one channel and are processed in order.
 
+pub(crate) mod git_sync;
+
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use tokio::sync::{mpsc, oneshot};
 
-use crate::config::removal_guard::RemovalCheck;
-use crate::traffic::overrides::OverrideEffect;
-use crate::traffic::overrides::preview::SimulatedOverride;
+use crate::error::{ReplySender, shutting_down};
+use crate::overrides::OverrideEffect;
+use crate::overrides::preview::SimulatedOverride;
+use crate::removal_guard::{OperatorConfirmation, RemovalCheck};
 use steerdns_config::diagnostic::Diagnostic;
 use steerdns_config::server::ServerConfig;
-use steerdns_core::authority::plan::Plan;
 use steerdns_core::authority::plan::input::GitCommit;
+use steerdns_core::authority::publisher::PublisherEvent;
 use steerdns_core::authority::publisher::live_state::LiveState;
-use steerdns_core::dns::dnssec::signer::SigningState;
 use steerdns_core::dns::dynamic::rrset_write::RrsetWrite;
-use steerdns_core::dns::zone::version::ZoneVersion;
 use steerdns_core::health::overrides::OverrideChange;
-use steerdns_core::health::quorum::Quorum;
 use steerdns_io::admin::error::AdminError;
 use steerdns_io::admin::requests::DrillRequest;
 use steerdns_io::admin::responses::{DrillDescription, DrillStatus};
 use steerdns_io::load::TrackedLoad;
 
-use steerdns_core::steering::rerank::RankAdjustments;
-use steerdns_core::topology::node_list::NodeList;
-
 /// Maximum number of queued requests before senders block. Each takes microseconds, so a longer queue would
 /// only hide a bug.
 const QUEUE_CAPACITY: usize = 64;
-
-/// The message for a request that got no reply because of shutdown.
-pub(crate) const SHUTTING_DOWN: &str = "the server is shutting down";
-
-/// Returns the error for a request that got no reply because of shutdown.
-pub(crate) fn shutting_down() -> AdminError {
-    AdminError::unavailable(SHUTTING_DOWN)
-}
-
-/// The reply channel of a request. It carries the result, or the reason for the rejection.
-pub(crate) type ReplySender<T = String, E = AdminError> = oneshot::Sender<Result<T, E>>;
 
 /// The reply channel of a reload.
 pub(crate) type ReloadReplySender = ReplySender<ReloadReport, ReloadError>;
 
 /// A request to the publishing task.
 pub(crate) enum PublisherRequest {
+    /// Pass an event to the publisher, without a reply.
+    Event(PublisherEvent),
     /// Reload the configuration. The reply is sent once it is active or rejected.
     Reload(ReloadJob),
     /// A reload has finished loading the configuration and checking it for removals. The diagnostics
@@ -59,17 +47,9 @@ pub(crate) enum PublisherRequest {
     FleetOverride(OverrideChange, ReplySender<OverrideEffect>),
     /// Simulate setting or clearing an override, without applying the change.
     PreviewOverride(OverrideChange, ReplySender<SimulatedOverride>),
-    /// Apply this list of nodes from the inventory of the cluster with this key.
-    NodesListed(Arc<str>, NodeList),
-    /// A fetch from the inventory of the cluster with this key failed.
-    InventoryFailed(Arc<str>),
-    /// Apply these votes from the other nameservers.
-    QuorumVotes(Arc<Quorum>),
     /// Apply these dynamic writes, which advance the journal to the given head. The reply is sent once they
     /// are active.
     ApplyWrites(Vec<Arc<RrsetWrite>>, u64, ReplySender<()>),
-    /// The server starts (`true`) or stops (`false`) waiting for the dynamic records of its fleet.
-    InitialSync(bool),
     /// Start a drill, or only describe it in a dry run.
     StartDrill(DrillRequest, ReplySender<DrillDescription>),
     /// Report on the drill with this ID and keep it alive. A drill that is not polled ends after
@@ -80,12 +60,6 @@ pub(crate) enum PublisherRequest {
     StopDrill(u64, ReplySender<DrillStatus>),
     /// Report the health, overrides and inventory nodes that answers are based on.
     ExportLiveState(ReplySender<LiveState>),
-    /// Serve this version of a zone with generated serials to its secondaries.
-    ZoneVersion(Arc<ZoneVersion>),
-    /// Sign the zones of this plan with these keys.
-    SigningKeys(Arc<Plan>, Arc<SigningState>),
-    /// Apply these rerankings to the ranked lists of this plan.
-    Rerank(Arc<Plan>, Arc<RankAdjustments>),
     /// The active configuration, identified by its steerdns.toml, now belongs to this commit.
     CommitChanged(Arc<ServerConfig>, Option<GitCommit>),
 }
@@ -133,18 +107,6 @@ impl From<AdminError> for ReloadError {
     }
 }
 
-/// An operator's decision about a destructive change.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum OperatorConfirmation {
-    /// The operator has not confirmed anything.
-    #[default]
-    Unconfirmed,
-    /// The removals are intended.
-    Accepted,
-    /// Restore the last good configuration, regardless of the files on disk.
-    LastGood,
-}
-
 /// How to treat a configuration that violates an expectation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ExpectationMode {
@@ -183,15 +145,13 @@ impl PublisherSender {
         (PublisherSender(sender), receiver)
     }
 
-    /// Sends a request (such as a reload) to the task that publishes the serving state to the DNS threads,
-    /// without waiting for a reply. Returns `false` if the server is shutting down.
-    pub(crate) async fn send(&self, request: PublisherRequest) -> bool {
-        self.0.send(request).await.is_ok()
+    /// Returns `false` if the server is shutting down.
+    pub(crate) async fn send_event(&self, event: PublisherEvent) -> bool {
+        self.0.send(PublisherRequest::Event(event)).await.is_ok()
     }
 
     /// Sends a request to the task that publishes the serving state to the DNS threads, without waiting for a
-    /// reply. Returns `false` if the server is shutting down. This is the blocking version of
-    /// [`PublisherSender::send`].
+    /// reply. Returns `false` if the server is shutting down.
     pub(crate) fn send_blocking(&self, request: PublisherRequest) -> bool {
         self.0.blocking_send(request).is_ok()
     }

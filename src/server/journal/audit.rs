@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use crate::admin::audit_log::AuditLog;
+use crate::audit_log::AuditLog;
 use crate::stats::ServerStats;
 use crate::stats::updates::UpdateAttempt;
 use steerdns_config::text::wording::format_count;
@@ -33,7 +33,7 @@ const MAX_LISTED_RRSETS: usize = 10;
 
 /// Writes record changes and rejections to the log and the audit log.
 #[derive(Debug)]
-pub(super) struct UpdateAuditor {
+pub(crate) struct UpdateAuditor {
     audit_log: Arc<AuditLog>,
     rejections: Mutex<RejectionLogLimiter>,
     /// How many updates each key has made in its current window of [`LOG_INTERVAL`].
@@ -69,7 +69,7 @@ impl RejectionLogLimiter {
 impl UpdateAuditor {
     /// Creates an auditor that writes record changes and rejections to `audit_log`, with per-client rate
     /// limits.
-    pub(super) fn new(audit_log: &Arc<AuditLog>) -> UpdateAuditor {
+    pub(crate) fn new(audit_log: &Arc<AuditLog>) -> UpdateAuditor {
         UpdateAuditor {
             audit_log: Arc::clone(audit_log),
             rejections: Mutex::default(),
@@ -79,7 +79,7 @@ impl UpdateAuditor {
 
     /// Writes a change to the dynamic RRsets in `changed`, requested by `actor`, to the log and the audit
     /// log. Audit entries for DNS UPDATEs are rate limited. Does nothing if `changed` is empty.
-    pub(super) async fn audit_change(
+    pub(crate) async fn audit_change(
         self: &Arc<UpdateAuditor>,
         action: &'static str,
         actor: &AuditActor,
@@ -131,7 +131,7 @@ impl UpdateAuditor {
     /// Writes a rejected change to dynamic records to the server log and the audit log, unless the same
     /// client was recently rejected for the same cause. `action` names the kind of change, `actor` is who
     /// requested it, and `request` has its parameters.
-    pub(super) async fn audit_rejection(
+    pub(crate) async fn audit_rejection(
         &self,
         action: &'static str,
         actor: AuditActor,
@@ -155,13 +155,13 @@ impl UpdateAuditor {
 }
 
 /// Records the result of an UPDATE for metrics and alerts. `rejection` is `None` if it was applied.
-pub(super) fn record_update_result(
+pub(crate) fn record_update_result(
     stats: &ServerStats,
     attempt: UpdateAttempt,
     rejection: Option<&UpdateRejection>,
 ) {
-    let Some(rejection) = rejection else { return stats.updates().record_success(&attempt) };
-    stats.updates().record_error(
+    let Some(rejection) = rejection else { return stats.metrics.updates.record_success(&attempt) };
+    stats.metrics.updates.record_error(
         attempt,
         rejection.response.rcode,
         format_rejection(rejection),
@@ -182,7 +182,7 @@ fn client_key<'b>(actor: &'b AuditActor, request: &Value) -> &'b str {
 
 /// Formats why a change to dynamic records was rejected, preceded by the name and type of the offending
 /// record, if known.
-pub(super) fn format_rejection(UpdateRejection { response: updated, record }: &UpdateRejection) -> String {
+pub(crate) fn format_rejection(UpdateRejection { response: updated, record }: &UpdateRejection) -> String {
     let cause = match (updated.error, updated.rcode) {
         (Some(error), _) => error.text.to_owned(),
         (None, rcode::NXDOMAIN) => "prerequisite failed (the name does not exist)".into(),
@@ -226,7 +226,7 @@ fn format_write(RrsetWrite { key: subject, rdatas, .. }: &RrsetWrite) -> String 
 
 /// Returns the phrase that log messages use for the audit log action of a change to dynamic records, such as
 /// "record deletion" for `records`.
-pub(super) fn describe_action(action: &str) -> &'static str {
+pub(crate) fn describe_action(action: &str) -> &'static str {
     match action {
         "challenge" => "ACME challenge update",
         "records" => "record deletion",

@@ -15,12 +15,11 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::mpsc;
 
-use super::query_log::QueryTapSet;
-use super::slow_path;
-use super::{BoundListeners, random_u64};
-use crate::alerts::unix_now;
+use crate::error::StartError;
+use crate::listeners::query_log::QueryTapSet;
+use crate::listeners::{BoundListeners, slow_path};
+use crate::process::random_u64;
 use crate::process::threads::spawn_named;
-use crate::start::StartError;
 use crate::stats::ServerStats;
 use steerdns_config::server::ServerConfig;
 use steerdns_core::authority::answer::respond::respond;
@@ -30,6 +29,7 @@ use steerdns_core::authority::snapshot::{Snapshot, SnapshotCell};
 use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::topology::membership::Memberships;
 use steerdns_io::admin::control;
+use steerdns_io::clock::unix_now;
 use steerdns_net::deferred::{SlowPathJob, slow_path_channel};
 use steerdns_net::handler::HandlerContext;
 use steerdns_net::panics;
@@ -66,7 +66,8 @@ impl DnsThreads {
         snapshot_cell: &Arc<SnapshotCell>,
         stats: &ServerStats,
     ) -> Result<DnsThreads, StartError> {
-        let (stop, mut taps) = (Arc::new(AtomicBool::new(false)), QueryTapSet::new(stats.auth_failures()));
+        let (stop, mut taps) =
+            (Arc::new(AtomicBool::new(false)), QueryTapSet::new(&stats.metrics.auth_failures));
         let (slow_path, slow_path_queue) = slow_path_channel(slow_path::QUEUE_CAPACITY);
         let (snapshot_cell, panics) = (Arc::clone(snapshot_cell), Arc::default());
         let handler_context =
@@ -142,7 +143,7 @@ impl EarlyServer {
         }
         panics::install_panic_hook();
         let stats = Arc::new(ServerStats::new(Instant::now()).with_start_time(unix_now()));
-        stats.register_plan(&mut plan);
+        stats.metrics.register_plan(&mut plan);
         let plan = Arc::new(plan).with_served_memberships(&Memberships::new());
         let snapshot = Snapshot { is_warming_up: true, ..Snapshot::all_up(plan) };
         let snapshot_cell = Arc::new(SnapshotCell::new(snapshot));
@@ -232,7 +233,7 @@ mod tests {
 
     use super::*;
     use crate::config::initial_config::InitialConfig;
-    use crate::config::load::make_loader;
+    use crate::config::load::{ConfigLoadFn, make_loader};
     use crate::start::start_with_early_server;
     use steerdns_io::load::load_without_geo_data;
 

@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use super::overrides::requested_start_time;
-use crate::alerts::unix_now;
+use super::requested_start_time;
 use crate::stats::ServerStats;
 use steerdns_config::text::duration;
 use steerdns_core::health::overrides::OverrideEntry;
 use steerdns_io::admin::requests::OverrideRequest;
+use steerdns_io::clock::unix_now;
 use steerdns_io::state::{self, OVERRIDES_FILE};
 
 /// Number of audit log entries to search for overrides.
@@ -53,7 +53,7 @@ pub(crate) fn report_lost_overrides(
         _ => format!("overrides were lost; to restore them, run {}{more}", listed.join(", ")),
     };
     let message = format!("{OVERRIDES_FILE} was corrupt at startup: {advice}");
-    stats.record_corrupt_file(OVERRIDES_FILE, &message, unix_now());
+    stats.state.record_corrupt_file(OVERRIDES_FILE, &message, unix_now());
 }
 
 /// Replays the audit log to find the active and scheduled node overrides (such as drains), each with its

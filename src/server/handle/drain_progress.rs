@@ -3,15 +3,14 @@
 
 use std::time::{Duration, Instant};
 
-use crate::publishing::handle::ServerHandle;
-use crate::publishing::requests::PublisherRequest;
+use crate::handle::ServerHandle;
+use crate::requests::PublisherRequest;
 use steerdns_config::text::duration::format_duration;
 use steerdns_core::authority::snapshot::Snapshot;
 use steerdns_core::health::overrides::{ClearScope, OverrideChange, RuntimeOverride};
 use steerdns_core::observability::alert::message::humanize_rfc3339;
 use steerdns_core::observability::status::{DrainInputs, DrainProgress, OverrideStatus};
-use steerdns_io::clock::read_clocks;
-use steerdns_io::clock::unix_now;
+use steerdns_io::clock::{read_clocks, unix_now};
 
 /// How often the progress is updated between requests.
 const UPDATE_INTERVAL: Duration = Duration::from_secs(1);
@@ -81,10 +80,10 @@ impl ServerHandle {
             None => Vec::new(),
         };
         let stats = &self.context.stats;
-        let mut tracker = stats.drain_tracker();
+        let mut tracker = stats.state.drain_tracker();
         tracker.update(DrainInputs {
             snapshot,
-            steering: stats.steering_drain_timing(),
+            steering: stats.state.steering_drain_timing(),
             pending_servers: &pending_servers,
             now: Instant::now(),
             unix_now: unix_now(),

@@ -1,0 +1,90 @@
+//! What alerting and eviction need from the configuration and the last reload.
+
+use crate::identity::alert_server_name;
+use std::sync::Arc;
+use std::time::Duration;
+use steerdns_config::diagnostic::{Diagnostic, Severity, render};
+use steerdns_core::observability::alert::evaluate::{ConfigErrorSummary, DatabaseBuildDate};
+use steerdns_core::observability::alert::file_faults::FileFault;
+use steerdns_core::observability::alert::large_removal::LargeRemoval;
+use steerdns_core::observability::alert::receiver::AlertingConfig;
+use steerdns_core::observability::eviction::hook::EvictionHook;
+use steerdns_io::clock::unix_now;
+use steerdns_io::load::LoadedConfig;
+
+/// The data that alerting and eviction need in addition to the snapshot.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct AlertInputs {
+    /// Receivers and timing.
+    pub(crate) config: AlertingConfig,
+    /// The eviction hooks.
+    pub(crate) eviction_hooks: Vec<Arc<EvictionHook>>,
+    /// The configured GeoIP databases, with their build dates.
+    pub(crate) databases: Vec<DatabaseBuildDate>,
+    /// The name of this server.
+    pub(crate) server_name: Arc<str>,
+    /// The last rejected reload, unless a successful one followed.
+    pub(crate) rejected_reload: Option<ConfigErrorSummary>,
+    /// GeoIP databases, geofeeds and RTT tables that are unusable. Their last good versions are used instead.
+    pub(crate) unusable_sources: Vec<FileFault>,
+    /// Expectations that the active configuration violates.
+    pub(crate) failed_expectations: Option<ConfigErrorSummary>,
+    /// The services and addresses that the active configuration removed, if the change was destructive.
+    pub(crate) applied_removals: Option<LargeRemoval>,
+    /// The services and addresses that a configuration awaiting operator confirmation would remove.
+    pub(crate) pending_removals: Option<LargeRemoval>,
+}
+
+impl AlertInputs {
+    /// Collects what alerting needs from a newly activated configuration: the alert settings, GeoIP
+    /// databases, unusable files and failed expectations (the operator's assertions about how clients are
+    /// routed).
+    pub(crate) fn from_config(loaded: &LoadedConfig) -> AlertInputs {
+        AlertInputs {
+            config: loaded.alerts.clone(),
+            eviction_hooks: loaded.eviction_hooks.clone(),
+            databases: loaded.databases.clone(),
+            server_name: alert_server_name(&loaded.server),
+            rejected_reload: None,
+            unusable_sources: loaded.unusable_files.clone(),
+            failed_expectations: summarize_errors(&loaded.expectations.failures, unix_now()),
+            applied_removals: None,
+            pending_removals: None,
+        }
+    }
+
+    /// Returns these alerting inputs, updated to report that a reload is waiting for operator confirmation
+    /// because it removes many services or addresses (`removals`).
+    pub(crate) fn with_pending_removals(self, removals: LargeRemoval) -> AlertInputs {
+        let since = self.pending_removals.as_ref().map_or(removals.since, |previous| previous.since);
+        AlertInputs {
+            pending_removals: Some(LargeRemoval { since, ..removals }),
+            rejected_reload: None,
+            ..self
+        }
+    }
+
+    /// Returns a copy of these inputs that reports a reload rejected with `diagnostics`, instead of any
+    /// reload awaiting confirmation. Consecutive rejections keep the time of the first. `now` is Unix time.
+    pub(crate) fn with_rejected_reload(&self, diagnostics: &[Diagnostic], now: Duration) -> AlertInputs {
+        let since = self.rejected_reload.as_ref().map_or(now, |previous| previous.since);
+        AlertInputs {
+            rejected_reload: summarize_errors(diagnostics, since),
+            pending_removals: None,
+            ..self.clone()
+        }
+    }
+}
+
+/// Summarizes configuration errors for an alert as the first error and the number of others, or returns
+/// `None` if there are no errors. `since` is the Unix time at which the problem began.
+fn summarize_errors(diagnostics: &[Diagnostic], since: Duration) -> Option<ConfigErrorSummary> {
+    let errors = || diagnostics.iter().filter(|diagnostic| diagnostic.severity == Severity::Error);
+    let first =
+        render::render_diagnostics(std::slice::from_ref(errors().next()?), render::DiagnosticFormat::Short);
+    Some(ConfigErrorSummary {
+        since,
+        first_error: first.trim_end().to_owned(),
+        other_error_count: errors().count() - 1,
+    })
+}

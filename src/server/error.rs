@@ -1,0 +1,29 @@
+//! The errors and reply channel that all layers share.
+
+use std::fmt;
+
+use tokio::sync::oneshot;
+
+use steerdns_io::admin::error::AdminError;
+
+/// A message that explains why the server failed to start.
+#[derive(Debug)]
+pub struct StartError(pub String);
+
+impl fmt::Display for StartError {
+    /// Writes the message that says why the server could not start.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+/// The message for a request that got no reply because of shutdown.
+pub(crate) const SHUTTING_DOWN: &str = "the server is shutting down";
+
+/// Returns the error for a request that got no reply because of shutdown.
+pub(crate) fn shutting_down() -> AdminError {
+    AdminError::unavailable(SHUTTING_DOWN)
+}
+
+/// The reply channel of a request. It carries the result, or the reason for the rejection.
+pub(crate) type ReplySender<T = String, E = AdminError> = oneshot::Sender<Result<T, E>>;

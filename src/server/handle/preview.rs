@@ -1,0 +1,41 @@
+//! Previews an override for the dashboard.
+#![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
+
+use crate::error::shutting_down;
+use crate::handle::ServerHandle;
+use crate::overrides::validate_request;
+use crate::requests::PublisherRequest;
+use std::time::Instant;
+use steerdns_io::admin::error::AdminError;
+use steerdns_io::admin::override_preview::{OverrideAction, OverridePreview};
+use steerdns_io::admin::requests::OverrideRequest;
+use steerdns_io::clock::unix_now;
+
+impl ServerHandle {
+    /// Predicts which clients would move if an operator now drained the nodes that `target` selects, or
+    /// cleared their override. Changes nothing. Blocks, and can be slow.
+    ///
+    /// # Errors
+    /// Fails if the change itself would be rejected, for example because the target matches nothing.
+    pub(crate) fn preview_override(
+        &self,
+        action: OverrideAction,
+        target: &str,
+    ) -> Result<OverridePreview, AdminError> {
+        let request = OverrideRequest {
+            target: target.into(),
+            verdict: action.keyword().into(),
+            why: "preview".into(),
+            who: String::new(),
+            length: String::new(),
+            at: String::new(),
+            here: false,
+            yes: false,
+        };
+        let change = validate_request(&request, Instant::now(), unix_now()).map_err(AdminError::invalid)?;
+        let simulated =
+            self.context.requests.try_call_blocking(|reply| PublisherRequest::PreviewOverride(change, reply));
+        let simulated = simulated.unwrap_or_else(|| Err(shutting_down()))?;
+        Ok(simulated.into_preview(action, &self.context.stats.cluster_shares(), self.fleet.get().is_some()))
+    }
+}

@@ -1,0 +1,319 @@
+//! The last phase of startup: publishes the first snapshot, and starts the threads and tasks.
+#![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
+
+use super::bind::BoundServer;
+use super::restore::RestoredState;
+use crate::admin::backend::ServerBackend;
+use crate::admin::world_map::WorldMapBuilder;
+use crate::admin::{start_admin_listener, start_control_socket};
+use crate::alerts::{restore_alert_status, supervise_alerting};
+use crate::audit_log::AuditLog;
+use crate::config::file_watcher;
+use crate::config::git_sync::GitSync;
+use crate::config::load::ConfigLoadFn;
+use crate::config::post_load::spawn_post_load_work;
+use crate::config::reload::{ConfigReloader, ReloadStage};
+use crate::context::ServerContext;
+use crate::dnssec::key_manager;
+use crate::dnssec::presign;
+use crate::dynamic_update::{UpdateService, initial_sync};
+use crate::error::StartError;
+use crate::eviction::supervise_eviction;
+use crate::fleet;
+use crate::handle::ServerHandle;
+use crate::handle::drain_progress::track_drains;
+use crate::handover_tracker::HandoverTracker;
+use crate::history::HistoryWriter;
+use crate::history::recorder::RecorderHandle;
+use crate::inventory::supervise_inventories;
+use crate::journal::committer::UpdateCommitter;
+use crate::lifecycle::Server;
+use crate::listeners::query_service::QueryService;
+use crate::listeners::slow_path;
+#[cfg(unix)]
+use crate::process::privileges::log_security_warnings;
+use crate::process::threads::{build_runtime, spawn_background, spawn_dedicated_task};
+use crate::process::{clock_check, kubernetes};
+use crate::publishing::PublishingTask;
+use crate::requests::PublisherSender;
+use crate::requests::git_sync::GitSyncHandle;
+use crate::series::record_series;
+use crate::start::early_serve::DnsThreads;
+use crate::stats::ServerStats;
+use crate::traffic::balancer;
+use crate::traffic::drill::DrillRunner;
+use crate::traffic::prober::ProberHandle;
+use crate::transfers::secondary_monitor;
+use crate::transfers::zone_export::{self, NotifySender};
+use serde_json::json;
+use std::collections::VecDeque;
+use std::net::SocketAddr;
+use std::sync::{Arc, mpsc as std_mpsc};
+use std::time::{Duration, Instant};
+use steerdns_core::authority::snapshot::SnapshotCell;
+use steerdns_core::fleet::lifecycle::Lifecycle;
+use steerdns_io::admin::backend::SharedBackend;
+use steerdns_io::admin::events::EventKind;
+use steerdns_io::admin::responses::ReplaceState;
+use steerdns_io::clock::unix_now;
+use steerdns_net::socket_pool::SocketPool;
+use tokio::runtime::Runtime;
+use tokio::sync::{Notify, watch};
+use tokio::task::JoinHandle;
+
+pub(super) fn spawn_tasks(
+    bound: BoundServer,
+    restored: RestoredState,
+    loader: &ConfigLoadFn,
+    sockets: &Arc<SocketPool>,
+) -> Result<Server, StartError> {
+    let BoundServer {
+        snapshot_cell,
+        stats,
+        listener_state,
+        admin_listener,
+        control_listener,
+        replace_state,
+        file_budget,
+    } = bound;
+    let RestoredState {
+        config,
+        key_manager,
+        serial_store,
+        cookie_secret,
+        removal_guard,
+        alert_inputs,
+        non_empty_files,
+        store,
+        fleet,
+        mut publisher,
+        wall_clock,
+        watched_files,
+        last_good_source,
+        post_load_work,
+        state_writer,
+        last_good_writer,
+        state_lock,
+    } = restored;
+    let now = Instant::now();
+    let (snapshot, changes) = publisher.publish(now);
+    snapshot_cell.replace(Arc::new(snapshot.unwrap_or_default()));
+    let history_writer = HistoryWriter::new(&stats);
+    emit_start_events(&snapshot_cell, &stats, &listener_state.describe(), watched_files.is_accepted);
+
+    let (control, probe_runtime) = (build_runtime("control")?, build_runtime("probes")?);
+    let (shutdown_tx, shutdown) = watch::channel(false);
+    let (requests, request_rx) = PublisherSender::channel();
+    let audit_log =
+        Arc::new(AuditLog::new(config.state.clone(), Arc::clone(&state_writer), Arc::clone(&history_writer)));
+    let git_sync = GitSync::new(&config, requests.clone(), &stats, &state_writer, &audit_log);
+    let (git_sync, git_sync_done) = start_git_sync(git_sync)?;
+    let (state_dir, quality) =
+        (config.state.clone(), balancer::restore_quality(&config.state, publisher.plan(), now));
+    let committer = UpdateCommitter::start(&control, store, &snapshot_cell, &requests, &audit_log);
+    let context = ServerContext {
+        snapshot_cell,
+        stats,
+        quality,
+        requests,
+        audit_log,
+        committer,
+        history_writer,
+        git_sync,
+        sockets: Arc::clone(sockets),
+        state_dir,
+        state_writer,
+        shutdown,
+    };
+    let ServerContext { snapshot_cell, stats, requests, audit_log, state_dir, shutdown, .. } = &context;
+    let updates = UpdateService::new(&context, fleet.clone());
+    let handover = Arc::new(HandoverTracker::new(&config, audit_log, replace_state));
+    let handle = ServerHandle { context: context.clone(), fleet, updates: updates.clone(), handover };
+    let world_map = Arc::new(WorldMapBuilder::new(snapshot_cell, stats));
+    control.spawn(Arc::clone(&world_map).evict_idle_cache());
+    control.spawn(track_drains(handle.clone()));
+    let addresses = listener_state.addresses().to_vec();
+    let backend: SharedBackend = Arc::new(ServerBackend::new(&config, handle.clone(), world_map, addresses));
+    stats.state.readiness.restore(state_dir);
+    if replace_state == ReplaceState::Running {
+        stats.state.readiness.update(Lifecycle::start_takeover);
+    }
+    restore_alert_status(state_dir, stats);
+    let (admin_address, admin_task) =
+        start_admin_listener(&control, admin_listener, &backend, shutdown)?.unzip();
+    let control_task = start_control_socket(&control, &config, &backend, &handle, control_listener)?;
+    #[cfg(unix)]
+    log_security_warnings(&config);
+
+    let DnsThreads { addresses, threads, stop, slow_path_queue, taps, slow_path_worker, .. } =
+        listener_state.ensure_serving(&config, snapshot_cell, stats)?;
+    let config_tx = watch::Sender::new(Arc::clone(&config));
+    let query_logger = taps.start_logger(config_tx.subscribe(), Arc::clone(stats))?;
+    let slow_path_runtime = build_runtime("slow path")?;
+    let slow_path_task = slow_path_runtime.spawn(slow_path::run_slow_path(
+        slow_path_queue,
+        Arc::clone(snapshot_cell),
+        Arc::clone(stats),
+        updates,
+        slow_path_worker,
+    ));
+
+    let watcher_tx = file_watcher::start_file_watcher(watched_files, requests, audit_log)?;
+    spawn_post_load_work(
+        post_load_work,
+        last_good_source,
+        &last_good_writer,
+        requests.clone(),
+        Arc::clone(audit_log),
+    );
+    let reloader = ConfigReloader {
+        context: context.clone(),
+        loader: Arc::clone(loader),
+        cookie_secret,
+        key_manager,
+        serial_store,
+        last_good_writer: Arc::clone(&last_good_writer),
+        watcher_tx,
+        alert_inputs: watch::Sender::new(Arc::new(alert_inputs)),
+        config_tx,
+        startup_config: Arc::clone(&config),
+        active_config: config,
+        removal_guard,
+        non_empty_files: Arc::new(non_empty_files),
+        stage: ReloadStage::Idle,
+        queue: VecDeque::new(),
+    };
+    let (config_rx, export_trigger) = (reloader.config_tx.subscribe(), Arc::default());
+    let [alerting_task, balancer_task] =
+        spawn_background_tasks(&control, &handle, &reloader, &export_trigger, &addresses);
+    let (drill_runner, drill) = DrillRunner::new(Arc::clone(stats));
+    let recorder = Arc::new(RecorderHandle::start(
+        snapshot_cell,
+        stats,
+        &context.history_writer,
+        &reloader.startup_config,
+    ));
+    let (heartbeat_tx, heartbeat_rx) = watch::channel(());
+    let publishing_task = PublishingTask {
+        heartbeat: heartbeat_tx,
+        prober: ProberHandle::start(
+            probe_runtime.handle().clone(),
+            publisher.build_probe_list(),
+            drill,
+            file_budget.probes,
+        ),
+        publisher,
+        requests: request_rx,
+        reloader,
+        drill_runner,
+        recorder: Arc::clone(&recorder),
+        wall_clock,
+        export_trigger,
+        presign_trigger: presign::start_presigner(snapshot_cell, stats)?,
+        notify_sender: NotifySender::new(&addresses, control.handle().clone(), Arc::clone(stats)),
+        context: context.clone(),
+    };
+    let publisher_thread = spawn_dedicated_task("publisher", publishing_task.run(changes))?;
+    let series_task = control.spawn(record_series(context.clone()));
+    Ok(Server {
+        addresses,
+        admin_address,
+        handle,
+        queries: QueryService { stop, threads, slow_path_runtime, slow_path_task, query_logger },
+        shutdown_tx,
+        runtime: control,
+        probe_runtime,
+        publisher_thread,
+        tasks: [alerting_task, balancer_task, series_task, control_task]
+            .into_iter()
+            .chain(admin_task)
+            .collect(),
+        git_sync_done,
+        heartbeat: heartbeat_rx,
+        config_rx,
+        recorder,
+        state_writers: [context.state_writer, last_good_writer],
+        state_lock,
+    })
+}
+
+/// Locks the state directory so that `steerdns restore` cannot replace its files while the server runs. Fails
+/// Spawns the background tasks that run until shutdown. Returns the alerting and balancing tasks, which must
+/// be awaited because they persist their state on exit.
+fn spawn_background_tasks(
+    control: &Runtime,
+    ServerHandle { context, fleet, .. }: &ServerHandle,
+    reloader: &ConfigReloader,
+    export_trigger: &Arc<Notify>,
+    addresses: &[SocketAddr],
+) -> [JoinHandle<()>; 2] {
+    let (ServerContext { snapshot_cell, stats, requests, state_dir, .. }, config) =
+        (context, &reloader.startup_config);
+    control.spawn(clock_check::record_time_periodically(state_dir.clone(), Arc::clone(stats)));
+    control.spawn(key_manager::run_key_maintenance(
+        reloader.key_manager.clone(),
+        context.clone(),
+        fleet.clone(),
+    ));
+    let (export_trigger, serial_store) = (Arc::clone(export_trigger), Arc::clone(&reloader.serial_store));
+    control.spawn(zone_export::run_zone_export(
+        Arc::clone(snapshot_cell),
+        export_trigger,
+        requests.clone(),
+        serial_store,
+    ));
+    if let Some(settings) = &config.fleet {
+        let git_interval = config.git.as_ref().map_or(Duration::ZERO, |git| git.value.interval);
+        control.spawn(fleet::run_fleet(
+            context.clone(),
+            fleet.clone(),
+            settings.value.clone(),
+            git_interval,
+            reloader.alert_inputs.subscribe(),
+        ));
+        control.spawn(initial_sync::monitor_sync(context.clone(), fleet.clone()));
+    } else if kubernetes::is_in_pod() {
+        control.spawn(kubernetes::warn_about_unshared_state(Arc::clone(snapshot_cell)));
+    }
+    let sources = zone_export::source_addresses(addresses);
+    control.spawn(secondary_monitor::monitor_secondaries(
+        Arc::clone(snapshot_cell),
+        Arc::clone(stats),
+        sources,
+        config.fleet.is_some(),
+    ));
+    control.spawn(supervise_inventories(context.clone()));
+    control.spawn(supervise_eviction(context.clone(), fleet.clone(), reloader.alert_inputs.subscribe()));
+    let alerting = supervise_alerting(context.clone(), fleet.clone(), reloader.alert_inputs.subscribe());
+    [control.spawn(alerting), control.spawn(balancer::run_balancer(context.clone(), fleet.clone()))]
+}
+
+/// Adds a start event that lists `listeners` to the server's event stream. If `is_accepted` is false, also
+/// reports that the configuration on disk was rejected and the last good one is used instead.
+fn emit_start_events(snapshot_cell: &SnapshotCell, stats: &ServerStats, listeners: &str, is_accepted: bool) {
+    let version = &snapshot_cell.load().plan.settings.version;
+    let started = format!("{version} started: {listeners}");
+    stats.events().publish(unix_now(), EventKind::Start, &started, json!({}));
+    if !is_accepted {
+        stats.metrics.record_reload(false, Instant::now());
+        let message = "the configuration was rejected at startup; running the last known good configuration";
+        stats.events().publish(unix_now(), EventKind::Rejected, message, json!({}));
+    }
+}
+
+/// Starts the git sync thread, if a repository is configured. Returns its handle, and a receiver that closes
+/// when the thread exits.
+fn start_git_sync(
+    git_sync: Option<GitSync>,
+) -> Result<(Option<GitSyncHandle>, std_mpsc::Receiver<()>), StartError> {
+    let (done_tx, done_rx) = std_mpsc::channel::<()>();
+    let Some(git_sync) = git_sync else { return Ok((None, done_rx)) };
+    let (handle, commands) = git_sync.command_channel();
+    let body = move || {
+        git_sync.run(&commands);
+        drop(done_tx);
+    };
+    spawn_background("git", body)
+        .map_err(|error| StartError(format!("cannot start the git sync thread: {error}")))?;
+    Ok((Some(handle), done_rx))
+}

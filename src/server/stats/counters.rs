@@ -1,0 +1,217 @@
+//! Counters and time series that the tasks add to.
+
+use super::evictions::EvictionStats;
+use super::udp::UdpStats;
+use super::updates::UpdateStats;
+use std::collections::HashMap;
+use std::net::{IpAddr, UdpSocket};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Instant;
+use steerdns_core::authority::answer::auth_failures::AuthFailureTracker;
+use steerdns_core::authority::answer::counter_ids::CounterRegistry;
+use steerdns_core::authority::answer::counters::QueryCounters;
+use steerdns_core::authority::answer::metrics::QueryTotals;
+use steerdns_core::authority::answer::worker::Transport;
+use steerdns_core::authority::plan::Plan;
+use steerdns_core::base::lock::lock_ignore_poison;
+use steerdns_core::base::metrics::Counter;
+use steerdns_core::health::scheduler::{TargetResult, VerdictChange};
+use steerdns_core::health::stats::HealthStats;
+use steerdns_core::health::target::ProbeSpec;
+use steerdns_core::health::verdict::FailureTimeline;
+use steerdns_core::observability::alert::unlocated::AnswerCounts;
+use steerdns_core::observability::series::store::SeriesStore;
+use steerdns_core::steering::choose::ChoiceReason;
+use steerdns_core::topology::cluster::{AnswerCounterId, IpFamily};
+use steerdns_io::dnstap;
+use steerdns_net::stream::ConnectionCounters;
+
+#[derive(Debug)]
+pub struct ServerMetrics {
+    /// The counters of the query threads, which update them without taking this lock.
+    pub(super) query_counters: Mutex<Vec<Arc<QueryCounters>>>,
+    /// The UDP sockets whose kernel drops are reported.
+    pub(super) sockets: Mutex<Vec<Arc<UdpSocket>>>,
+    /// The engine that serves UDP.
+    pub(crate) udp: Arc<UdpStats>,
+    /// The connection counters of the threads that serve plain TCP.
+    pub(super) tcp_counters: Mutex<Vec<Arc<ConnectionCounters>>>,
+    /// The labels under which answers are counted.
+    pub(super) answer_labels: Mutex<CounterRegistry>,
+    /// Health metrics. Only the publishing task writes this field and the next one.
+    pub(super) health: HealthStats,
+    pub(super) reloads: ReloadStats,
+    /// Git fetches: successful, failed.
+    pub(super) fetches: [Counter; 2],
+    /// Eviction counters.
+    pub(crate) evictions: EvictionStats,
+    /// The time series behind the dashboard's graphs.
+    pub(super) series: Mutex<SeriesStore>,
+    /// dnstap message counters. Only one thread writes this field and the next one.
+    pub(crate) dnstap: Arc<dnstap::DnstapCounters>,
+    /// Query log entries: logged, dropped.
+    pub(super) query_log: [Counter; 2],
+    pub(crate) updates: UpdateStats,
+    pub(crate) auth_failures: Arc<AuthFailureTracker>,
+}
+
+/// Reload counters and the result of the last reload.
+#[derive(Debug)]
+pub(super) struct ReloadStats {
+    /// Accepted, rejected.
+    pub(super) counts: [Counter; 2],
+    /// Whether the last reload was rejected.
+    pub(super) is_rejected: AtomicBool,
+    pub(super) loaded_at: Mutex<Instant>,
+}
+
+impl ServerMetrics {
+    pub(super) fn new(now: Instant) -> ServerMetrics {
+        ServerMetrics {
+            query_counters: Mutex::default(),
+            sockets: Mutex::default(),
+            udp: Arc::default(),
+            tcp_counters: Mutex::default(),
+            answer_labels: Mutex::default(),
+            health: HealthStats::default(),
+            reloads: ReloadStats {
+                counts: Default::default(),
+                is_rejected: AtomicBool::new(false),
+                loaded_at: Mutex::new(now),
+            },
+            fetches: Default::default(),
+            evictions: EvictionStats::default(),
+            series: Mutex::default(),
+            dnstap: Arc::default(),
+            query_log: Default::default(),
+            updates: UpdateStats::default(),
+            auth_failures: Arc::default(),
+        }
+    }
+
+    /// Returns how many answers were steered to a cluster, summed over all threads, for each counter ID (a
+    /// combination of zone, service and cluster).
+    pub(crate) fn steered_counts(&self) -> HashMap<AnswerCounterId, u64> {
+        let mut counts = HashMap::new();
+        for (id, _, count) in QueryTotals::new(&lock_ignore_poison(&self.query_counters)).steered_counts() {
+            *counts.entry(id).or_default() += count;
+        }
+        counts
+    }
+
+    /// Increments the metric that counts the queries written to the query log.
+    pub(crate) fn count_logged_query(&self) {
+        self.query_log[0].increment();
+    }
+
+    /// Counts queries that were dropped because the dnstap or query log queue was full. A dnstap query counts
+    /// twice, to include its response.
+    pub(crate) fn count_dropped_queries(&self, [dnstap, log]: [u64; 2]) {
+        self.dnstap.dropped.add(2 * dnstap);
+        self.query_log[1].add(log);
+    }
+
+    /// Returns the name of the cluster whose answers are counted under `id`, a counter for one combination of
+    /// zone, service and cluster. Returns `None` if the ID is unknown.
+    pub(crate) fn cluster_key(&self, id: AnswerCounterId) -> Option<Arc<str>> {
+        lock_ignore_poison(&self.answer_labels).labels(id).map(|account| account.cluster.into())
+    }
+
+    /// Prepares the metrics for the compiled configuration `plan`: assigns its answer counters by zone,
+    /// service and cluster, and stores how quickly each health check must remove a failed node, to measure
+    /// failures against. Call this before `plan` is served.
+    pub fn register_plan(&self, plan: &mut Plan) {
+        lock_ignore_poison(&self.answer_labels).assign_counters(plan);
+        self.health.set_detection_deadlines(plan.detection_deadlines());
+    }
+
+    /// Creates the counters for the queries that one thread receives over `transport` and the IP `family`,
+    /// and registers them so that the metrics include them.
+    pub(crate) fn register_query_counters(
+        &self,
+        transport: Transport,
+        family: IpFamily,
+    ) -> Arc<QueryCounters> {
+        let counters = Arc::new(QueryCounters::new(transport, family));
+        lock_ignore_poison(&self.query_counters).push(Arc::clone(&counters));
+        counters
+    }
+
+    /// Returns one address for each client network that queried a geographically steered name in the last
+    /// `minutes`, as far as the DNS threads still remember. `unix_secs` is the current time.
+    pub(crate) fn recent_client_networks(&self, minutes: u16, unix_secs: u64) -> Vec<IpAddr> {
+        let all_counters = lock_ignore_poison(&self.query_counters).clone();
+        all_counters
+            .iter()
+            .flat_map(|counters| {
+                counters.recent_clients.networks_within(minutes, unix_secs).map(|seen| seen.network)
+            })
+            .collect()
+    }
+
+    /// Registers a UDP socket whose kernel drops should be reported.
+    pub(crate) fn register_udp_socket(&self, socket: &Arc<UdpSocket>) {
+        lock_ignore_poison(&self.sockets).push(Arc::clone(socket));
+    }
+
+    /// Registers the TCP connection counters of a thread.
+    pub(crate) fn register_tcp_counters(&self, counts: &Arc<ConnectionCounters>) {
+        lock_ignore_poison(&self.tcp_counters).push(Arc::clone(counts));
+    }
+
+    /// Returns how many answers have been steered to a cluster since startup, and how many of those were for
+    /// clients without a known location.
+    pub(crate) fn answer_counts(&self) -> AnswerCounts {
+        let all_counters = lock_ignore_poison(&self.query_counters);
+        let [located, unlocated] = [0, 1].map(|index| {
+            all_counters.iter().map(|counters| counters.by_location[index].count()).sum::<u64>()
+        });
+        AnswerCounts { steered: located + unlocated, unlocated }
+    }
+
+    /// Returns how many answers have been steered to a cluster since startup, for each counter ID (a service
+    /// and a cluster) and each reason for choosing that cluster. Omits zero counts.
+    pub(crate) fn steered_answers_with_reasons(&self) -> HashMap<(AnswerCounterId, ChoiceReason), u64> {
+        let totals = QueryTotals::new(&lock_ignore_poison(&self.query_counters));
+        totals.steered_counts().map(|(id, reason, count)| ((id, reason), count)).collect()
+    }
+
+    /// Returns how many queries were dropped because the queue of the slow path, which handles expensive work
+    /// such as signing, was full.
+    pub(crate) fn slow_path_rejections(&self) -> u64 {
+        lock_ignore_poison(&self.query_counters).iter().map(|counters| counters.slow_path_rejections()).sum()
+    }
+
+    /// Counts the result of one health check probe in the metrics.
+    pub(crate) fn record_probe_result(&self, result: &TargetResult) {
+        self.health.record_result(result);
+    }
+
+    /// Counts a change in a probed node's health verdict, such as from up to down. `now` is when the DNS
+    /// answers changed.
+    pub fn record_verdict_change(&self, turned: &VerdictChange, now: Instant) {
+        self.health.record_verdict_change(&turned.spec, turned.to, turned.failure.as_ref(), now);
+    }
+
+    /// Counts the failure of a probed node that is removed from answers late, because this server had frozen
+    /// its health verdicts while it was cut off from the network. `now` is when the answers changed.
+    pub(crate) fn record_delayed_failure(&self, spec: &ProbeSpec, failure: &FailureTimeline, now: Instant) {
+        self.health.record_removal(spec, failure, now);
+    }
+
+    /// Counts an accepted or rejected configuration reload in the metrics. If it was accepted, stores `now`
+    /// as the time at which the configuration was loaded.
+    pub(crate) fn record_reload(&self, is_accepted: bool, now: Instant) {
+        self.reloads.counts[usize::from(!is_accepted)].increment();
+        self.reloads.is_rejected.store(!is_accepted, Ordering::Relaxed);
+        if is_accepted {
+            *lock_ignore_poison(&self.reloads.loaded_at) = now;
+        }
+    }
+
+    /// Counts a successful or failed fetch of the configuration's git repository in the metrics.
+    pub(crate) fn record_fetch(&self, is_success: bool) {
+        self.fetches[usize::from(!is_success)].increment();
+    }
+}

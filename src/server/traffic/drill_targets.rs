@@ -1,0 +1,52 @@
+//! Resolves the nodes whose failure a drill simulates.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+use steerdns_config::clusters::selectors::resolve_selector;
+use steerdns_core::authority::plan::Plan;
+use steerdns_core::health::overrides::NodeSelector;
+use steerdns_core::topology::cluster::Inventory;
+use steerdns_io::admin::error::AdminError;
+
+/// Maximum number of targets in one request.
+const MAX_KILL_TARGETS: usize = 100;
+
+/// Parses `kill`, the nodes whose failure a drill should simulate, and resolves them against the configured
+/// clusters and nodes in `inventory`, for example `sin-1` to `sin/sin-1`.
+pub(crate) fn resolve_selectors(
+    kill: &[String],
+    inventory: &Inventory,
+) -> Result<Vec<NodeSelector>, AdminError> {
+    let selector = |text: &String| {
+        let selector = NodeSelector::parse(text).map_err(AdminError::invalid)?;
+        resolve_selector(&selector, inventory).map_err(|error| AdminError::not_found(error.to_string()))
+    };
+    match kill.len() {
+        0 => Err(AdminError::invalid("a target is required (for example, `--kill sin/sin-1`)")),
+        1..=MAX_KILL_TARGETS => kill.iter().map(selector).collect(),
+        _ => Err(AdminError::invalid(format!(
+            "too many targets (maximum {MAX_KILL_TARGETS}); use a pattern to match several nodes"
+        ))),
+    }
+}
+
+/// Maps each IP address of the nodes that match a selector in `kill` (the nodes whose failure is to be
+/// simulated) to its cluster key and node key.
+pub(crate) fn matching_addresses(
+    plan: &Plan,
+    kill: &[NodeSelector],
+) -> BTreeMap<IpAddr, (Arc<str>, Arc<str>)> {
+    let mut matched = BTreeMap::new();
+    for cluster in &plan.inventory.clusters {
+        for node in cluster
+            .nodes
+            .iter()
+            .filter(|node| kill.iter().any(|selector| selector.matches_node(cluster, node)))
+        {
+            let keys = (Arc::clone(&cluster.key), Arc::clone(&node.key));
+            matched.extend(node.addresses.iter().map(|address| (address.ip, keys.clone())));
+        }
+    }
+    matched
+}
