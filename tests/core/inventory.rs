@@ -459,6 +459,24 @@ fn dead_node_keeps_its_alert_while_the_list_is_empty_but_not_after_scaling_to_ze
 }
 
 #[test]
+fn empty_list_keeps_dead_nodes_next_to_a_drained_or_booting_one() {
+    let mut sim = start_with_ten_nodes();
+    list_hosts(&mut sim, 1..=11);
+    fail_checks(&mut sim, 9..=11);
+    let drained = format!("sin/{}", sin_cluster(&sim.snapshot.plan).nodes[8].key);
+    sim.apply_override("drain", &drained, None).unwrap();
+    list_entries(&mut sim, &[]);
+    sim.advance(SECOND);
+    // Only the node that was never up is gone.
+    assert_eq!(
+        (sin_cluster(&sim.snapshot.plan).nodes.len(), alert_kinds(&sim)),
+        (10, vec![AlertKind::NodeDown])
+    );
+    list_hosts(&mut sim, 1..=11);
+    assert_eq!(alert_kinds(&sim), [AlertKind::NodeDown]);
+}
+
+#[test]
 fn outage_alerts_if_the_inventory_detects_it_before_the_health_checks_do() {
     let mut sim = start_with_ten_nodes();
     // Host 10 is delisted before any probe has failed.

@@ -169,13 +169,14 @@ impl ClusterMembership {
     }
 
     /// Removes the retained nodes for which `has_stopped` is true, and the failed nodes that no longer show an
-    /// outage of `cluster`.
+    /// outage of `cluster`. `is_wanted` is false for a node that an operator has taken out of rotation.
     pub(crate) fn remove_stopped_nodes(
         &mut self,
         cluster: &Cluster,
         health: &AddressHealth,
         is_failing_open: bool,
         has_stopped: impl Fn(&ListedNode) -> bool,
+        is_wanted: impl Fn(&ListedNode) -> bool,
     ) {
         let is_up = |node: &&Node| health.is_up(node.addresses.iter().map(|address| &address.ip));
         let configured = cluster.configured_nodes().filter(is_up).count();
@@ -187,13 +188,12 @@ impl ClusterMembership {
         available.extend(health.working_nodes(&self.listed));
         let is_outage =
             is_failing_open || configured + count_machines(available) < usize::from(cluster.min_nodes).max(1);
-        let retained_count = self.retained.len();
-        self.retained.retain(|node| !has_stopped(node));
-        // While all absent nodes keep running, the list may be broken, and says nothing about the failed ones.
-        let is_list_suspect = retained_count > 0 && self.retained.len() == retained_count;
-        if !is_outage && !is_list_suspect {
-            self.failed.clear();
-        }
+        let stopped: Vec<_> = self.retained.extract_if(.., |node| has_stopped(node)).collect();
+        // While all absent nodes that were up keep running, the list may be broken, and says nothing about the
+        // failed ones.
+        let is_list_suspect =
+            !self.retained.is_empty() && !stopped.iter().any(|node| health.is_failing(node));
+        self.failed.retain(|node| if is_outage { is_wanted(node) } else { is_list_suspect });
     }
 
     /// Returns all nodes of `cluster`: its configured ones, followed by those from its external inventory

@@ -159,10 +159,13 @@ impl Publisher {
             let (mut after, health) = (before.clone(), self.address_health(id));
             self.apply_health(id, &mut after, &health);
             let is_failing_open = self.is_failing_open(id);
-            after.remove_stopped_nodes(cluster, &health, is_failing_open, |node| {
-                self.is_gone(id, node) && !(is_failing_open && self.is_wanted(id, node))
-            });
-            after.failed.retain(|node| self.is_wanted(id, node));
+            after.remove_stopped_nodes(
+                cluster,
+                &health,
+                is_failing_open,
+                |node| self.is_gone(id, node) && !(is_failing_open && self.is_wanted(id, node)),
+                |node| self.is_wanted(id, node),
+            );
             after.draining.retain(|node| !self.is_gone(id, node));
             after.draining.retain(|node| {
                 let key = (Arc::clone(&cluster.key), node.key.clone());
