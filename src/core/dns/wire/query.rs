@@ -64,7 +64,6 @@ pub enum QueryRejection {
 
 /// RCODEs (RFC 1035 §4.1.1, RFC 6891 §9).
 pub mod rcode {
-    #![allow(missing_docs)]
     pub const NOERROR: u16 = 0;
     pub const FORMERR: u16 = 1;
     pub const SERVFAIL: u16 = 2;

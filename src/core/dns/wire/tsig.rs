@@ -25,7 +25,6 @@ const MAC_LEN_MAX: usize = 64;
 
 /// TSIG error codes (RFC 8945 §3).
 pub(crate) mod error {
-    #![allow(missing_docs)]
     pub(crate) const NONE: u16 = 0;
     pub(crate) const BADSIG: u16 = 16;
     pub(crate) const BADKEY: u16 = 17;

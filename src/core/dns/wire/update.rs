@@ -12,7 +12,6 @@ pub(crate) const RECORDS_MAX: u32 = 65_535 / 11;
 
 /// Classes with a special meaning in an UPDATE (RFC 2136 §2.4, §2.5).
 pub(crate) mod class {
-    #![allow(missing_docs)]
     pub(crate) const IN: u16 = 1;
     pub(crate) const NONE: u16 = 254;
     pub(crate) const ANY: u16 = 255;

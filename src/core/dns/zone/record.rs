@@ -20,7 +20,6 @@ pub const CLASS_IN: u16 = 1;
 
 /// The numbers of the record types that the code refers to.
 pub mod rtype {
-    #![allow(missing_docs)]
     pub const A: u16 = 1;
     pub const NS: u16 = 2;
     pub const CNAME: u16 = 5;
