@@ -35,6 +35,8 @@ use steerdns_io::state::{self, EVICTIONS_FILE};
 /// How often evictions are evaluated. Viewers of a frozen node wait up to twice this long in addition to the
 /// TTL.
 const EVAL_INTERVAL: Duration = Duration::from_millis(125);
+/// How long a shutdown or handover waits for running hooks. The next process repeats the unfinished ones.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The result of running a hook once.
 struct FinishedAttempt {
@@ -86,7 +88,7 @@ async fn run_eviction(
         let finished = tokio::select! {
             _ = tick.tick() => None,
             Some(joined) = runner.attempts.join_next() => joined.ok(),
-            _ = shutdown.wait_for(|shutdown| *shutdown) => return,
+            _ = shutdown.wait_for(|shutdown| *shutdown) => break,
         };
         let inputs = Arc::clone(&inputs_rx.borrow());
         let peers =
@@ -98,6 +100,7 @@ async fn run_eviction(
             tokio::task::block_in_place(|| runner.evaluate(&inputs, &peers, finished));
         }
     }
+    runner.finish_attempts().await;
 }
 
 impl EvictionRunner {
@@ -155,6 +158,19 @@ impl EvictionRunner {
                 self.abort_handles.insert(request.key.clone(), self.attempts.spawn(attempt));
             }
             report_event(&self.context, event);
+        }
+    }
+
+    /// Records the results of the running attempts, and starts no others.
+    async fn finish_attempts(&mut self) {
+        let deadline = tokio::time::Instant::now() + SHUTDOWN_TIMEOUT;
+        while let Ok(Some(joined)) = tokio::time::timeout_at(deadline, self.attempts.join_next()).await {
+            if let Ok(FinishedAttempt { key, claim_id, result }) = joined
+                && let Some(event) = self.manager.finish_attempt(&key, claim_id, result, Instant::now())
+            {
+                report_event(&self.context, &event);
+                self.share_claims();
+            }
         }
     }
 

@@ -184,7 +184,7 @@ pub(super) fn spawn_tasks(
         queue: VecDeque::new(),
     };
     let (config_rx, export_trigger) = (reloader.config_tx.subscribe(), Arc::default());
-    let [alerting_task, balancer_task] =
+    let [eviction_task, alerting_task, balancer_task] =
         spawn_background_tasks(&control, &handle, &reloader, &export_trigger, &addresses);
     let (drill_runner, drill) = DrillRunner::new(Arc::clone(stats));
     let recorder = Arc::new(RecorderHandle::start(
@@ -224,7 +224,7 @@ pub(super) fn spawn_tasks(
         runtime: control,
         probe_runtime,
         publisher_thread,
-        tasks: [alerting_task, balancer_task, series_task, control_task]
+        tasks: [eviction_task, alerting_task, balancer_task, series_task, control_task]
             .into_iter()
             .chain(admin_task)
             .collect(),
@@ -238,7 +238,7 @@ pub(super) fn spawn_tasks(
 }
 
 /// Locks the state directory so that `steerdns restore` cannot replace its files while the server runs. Fails
-/// Spawns the background tasks that run until shutdown. Returns the alerting and balancing tasks, which must
+/// Spawns the background tasks that run until shutdown. Returns the eviction, alerting and balancing tasks, which must
 /// be awaited because they persist their state on exit.
 fn spawn_background_tasks(
     control: &Runtime,
@@ -246,7 +246,7 @@ fn spawn_background_tasks(
     reloader: &ConfigReloader,
     export_trigger: &Arc<Notify>,
     addresses: &[SocketAddr],
-) -> [JoinHandle<()>; 2] {
+) -> [JoinHandle<()>; 3] {
     let (ServerContext { snapshot_cell, stats, requests, state_dir, .. }, config) =
         (context, &reloader.startup_config);
     control.spawn(clock_check::record_time_periodically(state_dir.clone(), Arc::clone(stats)));
@@ -283,9 +283,10 @@ fn spawn_background_tasks(
         config.fleet.is_some(),
     ));
     control.spawn(supervise_inventories(context.clone()));
-    control.spawn(supervise_eviction(context.clone(), fleet.clone(), reloader.alert_inputs.subscribe()));
+    let eviction =
+        control.spawn(supervise_eviction(context.clone(), fleet.clone(), reloader.alert_inputs.subscribe()));
     let alerting = supervise_alerting(context.clone(), fleet.clone(), reloader.alert_inputs.subscribe());
-    [control.spawn(alerting), control.spawn(balancer::run_balancer(context.clone(), fleet.clone()))]
+    [eviction, control.spawn(alerting), control.spawn(balancer::run_balancer(context.clone(), fleet.clone()))]
 }
 
 /// Adds a start event that lists `listeners` to the server's event stream. If `is_accepted` is false, also

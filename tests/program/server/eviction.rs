@@ -49,3 +49,17 @@ fn eviction_is_retried_reported_and_not_repeated_after_a_restart() {
         webhook.wait_for_requests(3).iter().map(|request| request.body["node"].clone()).collect();
     assert_eq!(nodes, ["sin-1", "sin-1", "sin-2"]);
 }
+
+#[test]
+fn shutdown_waits_for_a_running_eviction() {
+    let fixture = ServerFixture::new();
+    let server = fixture.start_warm_server();
+    let hook = "[evict.edges]\nkind = \"exec\"\ncommand = [\"/bin/sleep\", \"0.3\"]\ncauses = [\"drain\"]\ndelay = \"0s\"\n";
+    fixture.write_file("steerdns.toml", &format!("{SERVER_TOML}{hook}"));
+    server.cli_stdout(&["reload"]);
+    server.cli_stdout(&["drain", "sin-1", "--reason", "kernel"]);
+    server.wait_for_log(0, "evicting the clients of sin/sin-1");
+    assert!(server.stop().success());
+    let stored = std::fs::read_to_string(fixture.path("state/evictions.json")).unwrap();
+    assert!(stored.contains("\"done\""), "{stored}");
+}
