@@ -32,303 +32,170 @@ impl AlertSeverity {
     }
 }
 
-/// The kinds of alert conditions, in reporting order. A new kind needs an entry in [`AlertKind::ALL`] and in
-/// the methods below, code that detects it, and a section in both docs/runbook.md and docs/zh/runbook.md.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum AlertKind {
+/// Which nameservers can observe a kind of condition.
+#[derive(PartialEq)]
+enum AlertScope {
+    /// Any member of the fleet.
+    Fleet,
+    /// Only the nameserver that has the problem.
+    Server,
+}
+
+/// Defines [`AlertKind`] from rows of `name: severity, scope;`. The last row must be `Test`.
+macro_rules! alert_kinds {
+    ($($(#[$doc:meta])* $kind:ident: $severity:ident, $scope:ident;)*) => {
+        /// The kinds of alert conditions, in reporting order. A new kind needs a row in the table, code that
+        /// detects it, and a section in both docs/runbook.md and docs/zh/runbook.md.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
+        pub enum AlertKind {
+            $($(#[$doc])* $kind,)*
+        }
+
+        impl AlertKind {
+            /// All kinds except [`AlertKind::Test`].
+            pub const ALL: [AlertKind; AlertKind::Test as usize] =
+                *[$(AlertKind::$kind),*].first_chunk().expect("`Test` is a row of the table");
+
+            /// Returns the stable name used in messages, metrics and Alertmanager's `alertname`.
+            pub fn name(self) -> &'static str {
+                match self {
+                    $(AlertKind::$kind => stringify!($kind),)*
+                }
+            }
+
+            /// Returns the fixed severity of alerts of this kind.
+            pub fn severity(self) -> AlertSeverity {
+                match self {
+                    $(AlertKind::$kind => AlertSeverity::$severity,)*
+                }
+            }
+
+            fn scope(self) -> AlertScope {
+                match self {
+                    $(AlertKind::$kind => AlertScope::$scope,)*
+                }
+            }
+        }
+    };
+}
+
+alert_kinds! {
     /// A service has no healthy node in any cluster, in one address family.
-    AllDown,
+    AllDown: Critical, Fleet;
     /// Names have no healthy address of a family in any cluster that some of their viewers may use.
-    NamesDown,
+    NamesDown: Critical, Fleet;
     /// This server appears to be isolated by a local network failure, so verdicts are frozen; or it cannot
     /// determine whether its own network or all nodes failed.
-    VantageInDoubt,
+    VantageInDoubt: Critical, Server;
     /// A cluster has no healthy address of a family under one check.
-    ClusterDown,
+    ClusterDown: Critical, Fleet;
     /// A cluster has healthy nodes, but fewer than `min_nodes`.
-    ClusterShort,
+    ClusterShort: Critical, Fleet;
     /// Demand exceeds the capacity of the healthy clusters that may serve it.
-    CapacityShort,
+    CapacityShort: Critical, Fleet;
     /// A cluster has recovered, but is waiting for a manual failback.
-    ClusterHeldBack,
+    ClusterHeldBack: Warning, Fleet;
     /// An address of a node is down under the check that services use.
-    NodeDown,
+    NodeDown: Warning, Fleet;
     /// An address of a node fails too many probes, but stays in rotation because too few other nodes are up.
-    NodePartlyFailing,
+    NodePartlyFailing: Warning, Fleet;
     /// Probes or verdicts are delayed, so failures may be detected too late.
-    ProbesBehind,
+    ProbesBehind: Warning, Server;
     /// This server cannot probe some targets of a check.
-    CheckBlind,
+    CheckBlind: Warning, Server;
     /// Dynamic names have IPv6 in only some of their clusters, and `ipv6` is not set.
-    Ipv6Incomplete,
+    Ipv6Incomplete: Info, Fleet;
     /// A certificate expires within two days, or has expired.
-    CertificateLastDays,
+    CertificateLastDays: Critical, Fleet;
     /// A certificate expires within the check's `expires_within`.
-    CertificateExpiring,
+    CertificateExpiring: Warning, Fleet;
     /// An override will soon expire.
-    OverrideExpiring,
+    OverrideExpiring: Info, Fleet;
     /// An override has expired.
-    OverrideExpired,
+    OverrideExpired: Info, Fleet;
     /// A reload was rejected because of configuration errors. The last good configuration stays active.
-    ReloadRefused,
+    ReloadRefused: Warning, Server;
     /// The newest commit of the repository was rejected. The last good commit stays active.
-    CommitRefused,
+    CommitRefused: Warning, Fleet;
     /// The active configuration violates an expectation.
-    ExpectationBroken,
+    ExpectationBroken: Warning, Fleet;
     /// The repository cannot be fetched.
-    RepositoryUnreached,
+    RepositoryUnreached: Warning, Server;
     /// A GeoIP database is older than `database_age`.
-    DatabaseTooOld,
+    DatabaseTooOld: Warning, Fleet;
     /// The newest measurement of an RTT table is older than `measurements_age`.
-    MeasurementsTooOld,
+    MeasurementsTooOld: Warning, Fleet;
     /// A GeoIP database, geofeed or RTT table has become unusable. Its last good contents stay in use.
-    SourceUnusable,
+    SourceUnusable: Warning, Server;
     /// A cluster's inventory is unreachable, or its list of nodes is oversized or invalid, or has long had no working node.
-    InventoryUnusable,
+    InventoryUnusable: Warning, Server;
     /// An eviction hook failed, so a node that is out of rotation may still have clients.
-    EvictionFailed,
+    EvictionFailed: Warning, Server;
     /// The state directory cannot be written: a restart would lose changes.
-    StateUnwritten,
+    StateUnwritten: Warning, Server;
     /// A parent zone has DS records for a signed zone, but none matches its keys, so validators reject every
     /// answer.
-    ZoneUntrusted,
+    ZoneUntrusted: Critical, Fleet;
     /// The keys of a signed zone cannot be used.
-    KeysUnusable,
+    KeysUnusable: Warning, Server;
     /// An operator has pinned a commit, so the branch is not tracked.
-    CommitPinned,
+    CommitPinned: Info, Fleet;
     /// This nameserver receives nothing from the rest of its fleet, cannot join it, or cannot be reached by
     /// the other members.
-    NameserverAlone,
+    NameserverAlone: Warning, Server;
     /// The other fleet members receive nothing from one nameserver.
-    NameserverSilent,
+    NameserverSilent: Warning, Fleet;
     /// An operator withdrew this nameserver from its routers and load balancers long ago.
-    NameserverWithdrawn,
+    NameserverWithdrawn: Warning, Server;
     /// The nameservers of a fleet have different configurations, databases or verdicts.
-    FleetDiffers,
+    FleetDiffers: Warning, Fleet;
     /// This nameserver's fleet certificate was not renewed in time.
-    FleetCertificate,
+    FleetCertificate: Warning, Server;
     /// The certificate of the encrypted listeners expires within days, or cannot be used.
-    ListenerCertificate,
+    ListenerCertificate: Warning, Server;
     /// A listen address could not be opened.
-    ListenerClosed,
+    ListenerClosed: Warning, Server;
     /// The server listens on an address that the machine does not have.
-    AddressMissing,
+    AddressMissing: Warning, Server;
     /// A reload has changed settings that take effect only after a restart.
-    RestartRequired,
+    RestartRequired: Warning, Server;
     /// The slow path is overloaded: some queries that need a new signature or an explanation get no answer.
-    QuestionsRefused,
+    QuestionsRefused: Warning, Server;
     /// This machine's clock differs greatly from those of most nodes, or is behind the newest file in the
     /// state directory.
-    ClockOff,
+    ClockOff: Warning, Server;
     /// A cluster fails repeatedly, so its traffic flaps between clusters.
-    ClusterFlapping,
+    ClusterFlapping: Warning, Fleet;
     /// A cluster's load is far above its capacity.
-    ClusterOverloaded,
+    ClusterOverloaded: Warning, Fleet;
     /// Overrides cover every node of a service, and at least one of them was set by command.
-    AllOverridden,
+    AllOverridden: Warning, Fleet;
     /// A new configuration made a destructive change: it removed a quarter of a zone's services, half of the
     /// clusters, or most addresses of a cluster.
-    AnswersRemoved,
+    AnswersRemoved: Critical, Fleet;
     /// A destructive reload is waiting for an operator's confirmation.
-    ReloadHeld,
+    ReloadHeld: Warning, Server;
     /// A state file was found corrupt at startup, and its contents are lost.
-    StateLost,
+    StateLost: Warning, Server;
     /// A secondary has not fetched the newest serial of a zone.
-    SecondaryBehind,
+    SecondaryBehind: Warning, Fleet;
     /// A secondary transfers zones over TLS, but does not meet the requirements of RFC 9103.
-    SecondaryOldTls,
+    SecondaryOldTls: Info, Fleet;
     /// Most steered queries have no known location, so they all get the same cluster.
-    ClientsUnlocated,
+    ClientsUnlocated: Warning, Server;
     /// The UPDATEs of a key are rejected repeatedly.
-    UpdatesRejected,
+    UpdatesRejected: Warning, Server;
     /// A wildcard of a dynamic zone does not cover a name, because there are records below that name.
-    WildcardMasked,
+    WildcardMasked: Warning, Fleet;
     /// Nodes that a service can return to the same client list different HLS segments.
-    SegmentsDiffer,
+    SegmentsDiffer: Info, Server;
     /// Notifications to a receiver keep failing, or one was rejected and dropped.
-    ReceiverFailing,
+    ReceiverFailing: Warning, Server;
     /// Not a real problem: an operator is testing a receiver.
-    Test,
+    Test: Info, Server;
 }
 
 impl AlertKind {
-    /// All kinds except [`AlertKind::Test`].
-    pub const ALL: [AlertKind; 53] = [
-        AlertKind::AllDown,
-        AlertKind::NamesDown,
-        AlertKind::VantageInDoubt,
-        AlertKind::ClusterDown,
-        AlertKind::ClusterShort,
-        AlertKind::CapacityShort,
-        AlertKind::ClusterHeldBack,
-        AlertKind::NodeDown,
-        AlertKind::NodePartlyFailing,
-        AlertKind::ProbesBehind,
-        AlertKind::CheckBlind,
-        AlertKind::Ipv6Incomplete,
-        AlertKind::CertificateLastDays,
-        AlertKind::CertificateExpiring,
-        AlertKind::OverrideExpiring,
-        AlertKind::OverrideExpired,
-        AlertKind::ReloadRefused,
-        AlertKind::CommitRefused,
-        AlertKind::ExpectationBroken,
-        AlertKind::RepositoryUnreached,
-        AlertKind::DatabaseTooOld,
-        AlertKind::MeasurementsTooOld,
-        AlertKind::SourceUnusable,
-        AlertKind::InventoryUnusable,
-        AlertKind::EvictionFailed,
-        AlertKind::StateUnwritten,
-        AlertKind::ZoneUntrusted,
-        AlertKind::KeysUnusable,
-        AlertKind::CommitPinned,
-        AlertKind::NameserverAlone,
-        AlertKind::NameserverSilent,
-        AlertKind::NameserverWithdrawn,
-        AlertKind::FleetDiffers,
-        AlertKind::FleetCertificate,
-        AlertKind::ListenerCertificate,
-        AlertKind::ListenerClosed,
-        AlertKind::AddressMissing,
-        AlertKind::RestartRequired,
-        AlertKind::QuestionsRefused,
-        AlertKind::ClockOff,
-        AlertKind::ClusterFlapping,
-        AlertKind::ClusterOverloaded,
-        AlertKind::AllOverridden,
-        AlertKind::AnswersRemoved,
-        AlertKind::ReloadHeld,
-        AlertKind::StateLost,
-        AlertKind::SecondaryBehind,
-        AlertKind::SecondaryOldTls,
-        AlertKind::ClientsUnlocated,
-        AlertKind::UpdatesRejected,
-        AlertKind::WildcardMasked,
-        AlertKind::SegmentsDiffer,
-        AlertKind::ReceiverFailing,
-    ];
-
-    /// Returns the stable name used in messages, metrics and Alertmanager's `alertname`.
-    pub fn name(self) -> &'static str {
-        match self {
-            AlertKind::AllDown => "AllDown",
-            AlertKind::NamesDown => "NamesDown",
-            AlertKind::VantageInDoubt => "VantageInDoubt",
-            AlertKind::ClusterDown => "ClusterDown",
-            AlertKind::ClusterShort => "ClusterShort",
-            AlertKind::CapacityShort => "CapacityShort",
-            AlertKind::ClusterHeldBack => "ClusterHeldBack",
-            AlertKind::NodeDown => "NodeDown",
-            AlertKind::NodePartlyFailing => "NodePartlyFailing",
-            AlertKind::ProbesBehind => "ProbesBehind",
-            AlertKind::CheckBlind => "CheckBlind",
-            AlertKind::Ipv6Incomplete => "Ipv6Incomplete",
-            AlertKind::CertificateLastDays => "CertificateLastDays",
-            AlertKind::CertificateExpiring => "CertificateExpiring",
-            AlertKind::OverrideExpiring => "OverrideExpiring",
-            AlertKind::OverrideExpired => "OverrideExpired",
-            AlertKind::ReloadRefused => "ReloadRefused",
-            AlertKind::CommitRefused => "CommitRefused",
-            AlertKind::ExpectationBroken => "ExpectationBroken",
-            AlertKind::RepositoryUnreached => "RepositoryUnreached",
-            AlertKind::DatabaseTooOld => "DatabaseTooOld",
-            AlertKind::MeasurementsTooOld => "MeasurementsTooOld",
-            AlertKind::SourceUnusable => "SourceUnusable",
-            AlertKind::InventoryUnusable => "InventoryUnusable",
-            AlertKind::EvictionFailed => "EvictionFailed",
-            AlertKind::StateUnwritten => "StateUnwritten",
-            AlertKind::ZoneUntrusted => "ZoneUntrusted",
-            AlertKind::KeysUnusable => "KeysUnusable",
-            AlertKind::CommitPinned => "CommitPinned",
-            AlertKind::NameserverAlone => "NameserverAlone",
-            AlertKind::NameserverSilent => "NameserverSilent",
-            AlertKind::NameserverWithdrawn => "NameserverWithdrawn",
-            AlertKind::FleetDiffers => "FleetDiffers",
-            AlertKind::FleetCertificate => "FleetCertificate",
-            AlertKind::ListenerCertificate => "ListenerCertificate",
-            AlertKind::ListenerClosed => "ListenerClosed",
-            AlertKind::AddressMissing => "AddressMissing",
-            AlertKind::RestartRequired => "RestartRequired",
-            AlertKind::QuestionsRefused => "QuestionsRefused",
-            AlertKind::ClockOff => "ClockOff",
-            AlertKind::ClusterFlapping => "ClusterFlapping",
-            AlertKind::ClusterOverloaded => "ClusterOverloaded",
-            AlertKind::AllOverridden => "AllOverridden",
-            AlertKind::AnswersRemoved => "AnswersRemoved",
-            AlertKind::ReloadHeld => "ReloadHeld",
-            AlertKind::StateLost => "StateLost",
-            AlertKind::SecondaryBehind => "SecondaryBehind",
-            AlertKind::SecondaryOldTls => "SecondaryOldTls",
-            AlertKind::ClientsUnlocated => "ClientsUnlocated",
-            AlertKind::UpdatesRejected => "UpdatesRejected",
-            AlertKind::WildcardMasked => "WildcardMasked",
-            AlertKind::SegmentsDiffer => "SegmentsDiffer",
-            AlertKind::ReceiverFailing => "ReceiverFailing",
-            AlertKind::Test => "Test",
-        }
-    }
-
-    /// Returns the fixed severity of alerts of this kind, such as critical for a cluster that is down.
-    pub fn severity(self) -> AlertSeverity {
-        match self {
-            AlertKind::AllDown
-            | AlertKind::NamesDown
-            | AlertKind::VantageInDoubt
-            | AlertKind::ClusterDown
-            | AlertKind::ClusterShort
-            | AlertKind::CapacityShort
-            | AlertKind::CertificateLastDays
-            | AlertKind::ZoneUntrusted
-            | AlertKind::AnswersRemoved => AlertSeverity::Critical,
-            AlertKind::ClusterHeldBack
-            | AlertKind::NodeDown
-            | AlertKind::NodePartlyFailing
-            | AlertKind::ProbesBehind
-            | AlertKind::CheckBlind
-            | AlertKind::CertificateExpiring
-            | AlertKind::ReloadRefused
-            | AlertKind::CommitRefused
-            | AlertKind::ExpectationBroken
-            | AlertKind::RepositoryUnreached
-            | AlertKind::DatabaseTooOld
-            | AlertKind::MeasurementsTooOld
-            | AlertKind::SourceUnusable
-            | AlertKind::InventoryUnusable
-            | AlertKind::EvictionFailed
-            | AlertKind::StateUnwritten
-            | AlertKind::KeysUnusable
-            | AlertKind::NameserverAlone
-            | AlertKind::NameserverSilent
-            | AlertKind::NameserverWithdrawn
-            | AlertKind::FleetDiffers
-            | AlertKind::FleetCertificate
-            | AlertKind::ListenerCertificate
-            | AlertKind::ListenerClosed
-            | AlertKind::AddressMissing
-            | AlertKind::RestartRequired
-            | AlertKind::QuestionsRefused
-            | AlertKind::ClockOff
-            | AlertKind::ClusterFlapping
-            | AlertKind::ClusterOverloaded
-            | AlertKind::AllOverridden
-            | AlertKind::ReloadHeld
-            | AlertKind::StateLost
-            | AlertKind::ClientsUnlocated
-            | AlertKind::UpdatesRejected
-            | AlertKind::WildcardMasked
-            | AlertKind::ReceiverFailing
-            | AlertKind::SecondaryBehind => AlertSeverity::Warning,
-            AlertKind::OverrideExpiring
-            | AlertKind::OverrideExpired
-            | AlertKind::Ipv6Incomplete
-            | AlertKind::CommitPinned
-            | AlertKind::SecondaryOldTls
-            | AlertKind::SegmentsDiffer
-            | AlertKind::Test => AlertSeverity::Info,
-        }
-    }
-
     /// Returns whether alerts of this kind fire at once, without first having to persist for the `hold`
     /// delay. If all clusters of a service are down or its name was removed, end users get unreachable
     /// addresses or none at all. The expiry of an operator's override cannot be transient.
@@ -346,35 +213,7 @@ impl AlertKind {
     /// Returns whether alerts of this kind concern a single nameserver or what only it has observed, such as
     /// a failed reload, so that no other nameserver in the fleet can report them.
     pub fn is_server_local(self) -> bool {
-        matches!(
-            self,
-            AlertKind::VantageInDoubt
-                | AlertKind::ProbesBehind
-                | AlertKind::CheckBlind
-                | AlertKind::ReloadRefused
-                | AlertKind::RepositoryUnreached
-                | AlertKind::SourceUnusable
-                | AlertKind::InventoryUnusable
-                | AlertKind::EvictionFailed
-                | AlertKind::StateUnwritten
-                | AlertKind::KeysUnusable
-                | AlertKind::NameserverAlone
-                | AlertKind::NameserverWithdrawn
-                | AlertKind::FleetCertificate
-                | AlertKind::ListenerCertificate
-                | AlertKind::ListenerClosed
-                | AlertKind::AddressMissing
-                | AlertKind::RestartRequired
-                | AlertKind::QuestionsRefused
-                | AlertKind::ClockOff
-                | AlertKind::ReloadHeld
-                | AlertKind::StateLost
-                | AlertKind::ClientsUnlocated
-                | AlertKind::UpdatesRejected
-                | AlertKind::SegmentsDiffer
-                | AlertKind::ReceiverFailing
-                | AlertKind::Test
-        )
+        self.scope() == AlertScope::Server
     }
 
     /// Returns whether alerts of this kind result from the scheduled expiry of an operator's override, such
