@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use crate::clusters::policies::parse_client_match;
-use crate::diagnostic::{Diagnostic, SourceFile, SourceSpan};
+use crate::diagnostic::{Diagnostic, DiagnosticSink, SourceFile, SourceSpan};
 use crate::document::{ConfigValue, SpannedValue, TableReader, enforce_max_count, parse_document};
 use crate::schema;
 use crate::text::networks;
@@ -43,38 +43,37 @@ pub fn parse_expectations(
     origin: &Name,
     diagnostics: &mut Vec<Diagnostic>,
 ) -> Vec<RawExpectation> {
-    parse_document(source, &schema::EXPECTATIONS, Edition::LATEST, diagnostics, |table, diagnostics| {
-        parse_root_table(table, origin, diagnostics)
+    parse_document(source, &schema::EXPECTATIONS, Edition::LATEST, diagnostics, |table| {
+        parse_root_table(table, origin)
     })
     .0
 }
 
 /// Parses the `expect` list of `zones/<origin>.expect.toml`, whose entries assert which clusters or addresses
 /// given clients must get in DNS answers. Skips entries that cannot be parsed.
-fn parse_root_table(
-    mut table: TableReader<'_>,
-    origin: &Name,
-    diagnostics: &mut Vec<Diagnostic>,
-) -> Vec<RawExpectation> {
+fn parse_root_table(mut table: TableReader<'_>, origin: &Name) -> Vec<RawExpectation> {
     let list = table.take("expect");
-    let elements = list.as_ref().map(|value| value.parse_list(diagnostics)).unwrap_or_default();
+    let elements = list.as_ref().map(|value| value.parse_list()).unwrap_or_default();
     if let Some(list) = &list {
-        enforce_max_count(elements.len(), EXPECTATIONS_MAX, "expectations", &list.key_span, diagnostics);
+        enforce_max_count(
+            elements.len(),
+            EXPECTATIONS_MAX,
+            "expectations",
+            &list.key_span,
+            table.diagnostics(),
+        );
     }
-    table.finish(diagnostics);
-    elements.iter().filter_map(|value| parse_expectation(value, origin, diagnostics)).collect()
+    table.finish();
+    elements.iter().filter_map(|value| parse_expectation(value, origin)).collect()
 }
 
 /// Parses one `[[expect]]` entry: a name in the zone `origin`, the clients that query it, what is assumed to
 /// be down, and the expected clusters or addresses.
-fn parse_expectation(
-    value: &ConfigValue<'_>,
-    origin: &Name,
-    diagnostics: &mut Vec<Diagnostic>,
-) -> Option<RawExpectation> {
-    let mut table = value.parse_table("an expectation", diagnostics)?;
-    let name = table.take_required("name", diagnostics).and_then(|value| {
-        let text = value.parse_non_empty_string(diagnostics)?;
+fn parse_expectation(value: &ConfigValue<'_>, origin: &Name) -> Option<RawExpectation> {
+    let diagnostics = value.diagnostics();
+    let mut table = value.parse_table("an expectation")?;
+    let name = table.take_required("name").and_then(|value| {
+        let text = value.parse_non_empty_string()?;
         parse_name_in_zone(
             text,
             &value.span,
@@ -83,30 +82,30 @@ fn parse_expectation(
             diagnostics,
         )
     });
-    let family = table.take_enum("type", &TYPES, diagnostics);
-    let clients = take_exactly_one(&mut table, ["client", "resolver"], diagnostics);
+    let family = table.take_enum("type", &TYPES);
+    let clients = take_exactly_one(&mut table, ["client", "resolver"]);
     let clients = clients.and_then(|(key, value)| {
         let known_by = if key == "client" { SlotSource::ClientSubnet } else { SlotSource::ResolverAddress };
-        Some((known_by, parse_clients(&value, diagnostics)?))
+        Some((known_by, parse_clients(&value)?))
     });
-    let down = table.take("down").map(|value| parse_selectors(&value, diagnostics)).unwrap_or_default();
-    let expected = take_exactly_one(&mut table, ["gets", "addresses"], diagnostics);
+    let down = table.take("down").map(|value| parse_selectors(&value)).unwrap_or_default();
+    let expected = take_exactly_one(&mut table, ["gets", "addresses"]);
     let span = expected.as_ref().map(|(_, value)| value.span.clone());
     if let (Some(("addresses", _)), Some(share)) = (&expected, table.peek("share")) {
         diagnostics
             .push(Diagnostic::error(share.key_span, "`share` applies only to `gets`, not to `addresses`"));
     }
-    let share = table.take_number("share", diagnostics);
+    let share = table.take_number("share");
     let mut clusters = Vec::new();
     let gets = expected.map(|(key, value)| match key {
         "gets" => {
-            clusters = parse_selectors(&value, diagnostics);
+            clusters = parse_selectors(&value);
             reject_node_selectors(&clusters, diagnostics);
             ExpectedAnswer::Clusters(clusters.iter().map(|cluster| cluster.value.clone()).collect())
         }
-        _ => ExpectedAnswer::Addresses(parse_addresses(&value, family, diagnostics)),
+        _ => ExpectedAnswer::Addresses(parse_addresses(&value, family)),
     });
-    table.finish(diagnostics);
+    table.finish();
     let (known_by, clients) = clients?;
     let expectation = Expectation {
         name: name?,
@@ -125,7 +124,6 @@ fn parse_expectation(
 fn take_exactly_one<'d>(
     table: &mut TableReader<'d>,
     keys: [&'static str; 2],
-    diagnostics: &mut Vec<Diagnostic>,
 ) -> Option<(&'static str, ConfigValue<'d>)> {
     match keys.map(|key| table.take(key)) {
         [Some(value), None] => Some((keys[0], value)),
@@ -133,11 +131,11 @@ fn take_exactly_one<'d>(
         [Some(first), Some(second)] => {
             let message = format!("`{}` and `{}` are mutually exclusive", keys[0], keys[1]);
             let label = format!("`{}` is set here", keys[0]);
-            diagnostics.push(Diagnostic::error(second.key_span, message).with_related(first.key_span, label));
+            table.report(Diagnostic::error(second.key_span, message).with_related(first.key_span, label));
             None
         }
         [None, None] => {
-            table.report_missing(keys[0], diagnostics);
+            table.report_missing(keys[0]);
             None
         }
     }
@@ -146,30 +144,27 @@ fn take_exactly_one<'d>(
 /// Parses the clients that an `[[expect]]` assertion applies to: an address, a network, or a table of
 /// criteria such as `country` and `asn`. The table has the keys of a policy rule's `from`, except
 /// `prefix_file`.
-fn parse_clients(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<ExpectationClients> {
+fn parse_clients(value: &ConfigValue<'_>) -> Option<ExpectationClients> {
     if !value.is_table() {
-        return networks::parse_prefix(value, diagnostics).map(ExpectationClients::Network);
+        return networks::parse_prefix(value).map(ExpectationClients::Network);
     }
-    let mut table = value.parse_table(format!("`{}`", value.key), diagnostics)?;
-    let (from, _) = parse_client_match(&mut table, diagnostics);
+    let mut table = value.parse_table(format!("`{}`", value.key))?;
+    let (from, _) = parse_client_match(&mut table);
     if table.is_empty() {
-        table.report_missing("country", diagnostics);
+        table.report_missing("country");
     }
-    table.finish(diagnostics);
+    table.finish();
     Some(ExpectationClients::Matching(from))
 }
 
 /// Parses a TOML list of selectors, each naming a cluster, node or region as on the command line (`fra`,
 /// `fra/fra-1`, `region:asia`). Reports and skips invalid ones.
-fn parse_selectors(
-    value: &ConfigValue<'_>,
-    diagnostics: &mut Vec<Diagnostic>,
-) -> Vec<SpannedValue<NodeSelector>> {
-    let elements = value.parse_list(diagnostics);
+fn parse_selectors(value: &ConfigValue<'_>) -> Vec<SpannedValue<NodeSelector>> {
+    let elements = value.parse_list();
     let selector = |element: &ConfigValue<'_>| {
-        let parsed = NodeSelector::parse(element.parse_string(diagnostics)?);
+        let parsed = NodeSelector::parse(element.parse_string()?);
         let selector =
-            parsed.map_err(|message| diagnostics.push(Diagnostic::error(element.span.clone(), message)));
+            parsed.map_err(|message| value.report(Diagnostic::error(element.span.clone(), message)));
         Some(element.with_span(selector.ok()?))
     };
     elements.iter().filter_map(selector).collect()
@@ -178,7 +173,7 @@ fn parse_selectors(
 /// Reports an error for each of `selectors` that names individual nodes. They are the `gets` list of an
 /// `[[expect]]` assertion, which says which clusters a DNS answer may come from, and no client is guaranteed
 /// to get a particular node of a cluster.
-fn reject_node_selectors(selectors: &[SpannedValue<NodeSelector>], diagnostics: &mut Vec<Diagnostic>) {
+fn reject_node_selectors(selectors: &[SpannedValue<NodeSelector>], diagnostics: &DiagnosticSink) {
     diagnostics.extend(
         selectors
             .iter()
@@ -196,14 +191,10 @@ pub(crate) fn node_in_gets_error(node: &NodeSelector, span: SourceSpan) -> Diagn
 }
 
 /// Parses a list of IP addresses, which must all be of `family`.
-fn parse_addresses(
-    value: &ConfigValue<'_>,
-    family: IpFamily,
-    diagnostics: &mut Vec<Diagnostic>,
-) -> BTreeSet<IpAddr> {
-    let elements = value.parse_list(diagnostics);
+fn parse_addresses(value: &ConfigValue<'_>, family: IpFamily) -> BTreeSet<IpAddr> {
+    let elements = value.parse_list();
     let address = |element: &ConfigValue<'_>| {
-        let text = element.parse_string(diagnostics)?;
+        let text = element.parse_string()?;
         let address =
             text.parse::<IpAddr>().ok().filter(|address| IpFamily::from_address(*address) == family);
         if address.is_none() {
@@ -212,7 +203,7 @@ fn parse_addresses(
                 .parse::<IpAddr>()
                 .is_ok()
                 .then(|| "`type` selects the address family; use \"A\" for IPv4 or \"AAAA\" for IPv6".into());
-            diagnostics.push(Diagnostic { hint, ..diagnostic });
+            value.report(Diagnostic { hint, ..diagnostic });
         }
         address
     };

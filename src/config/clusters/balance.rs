@@ -17,34 +17,33 @@ pub struct BalanceSection {
 
 /// Takes `[balance]`, the settings for capacity-based load balancing between clusters, from the root table of
 /// clusters.toml and parses it.
-pub(crate) fn parse_balance(root: &mut TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> BalanceSection {
+pub(crate) fn parse_balance(root: &mut TableReader<'_>) -> BalanceSection {
     let is_present = root.peek("balance").is_some();
-    let mut table = root.take_table_or_default("balance", diagnostics);
+    let mut table = root.take_table_or_default("balance");
     let span = is_present.then(|| table.span().clone());
-    let is_disabled = !table.take_bool("enabled", diagnostics);
+    let is_disabled = !table.take_bool("enabled");
     let raw_watermark = table.peek("low").or_else(|| table.peek("high"));
-    let (low, high) = (table.take_number("low", diagnostics), table.take_number("high", diagnostics));
+    let (low, high) = (table.take_number("low"), table.take_number("high"));
     let watermarks = LoadWatermarks::new(low, high);
     if let (None, Some(value)) = (watermarks, raw_watermark) {
         let message = format!("`low` ({low}) must not exceed `high` ({high})");
-        diagnostics
-            .push(Diagnostic::error(value.span, message).with_hint("decrease `low` or increase `high`"));
+        root.report(Diagnostic::error(value.span, message).with_hint("decrease `low` or increase `high`"));
     }
     let settings = BalanceConfig {
         watermarks: watermarks.unwrap_or_default(),
-        assumed_utilization: table.take_number("assumed", diagnostics),
-        hold_time: table.take_duration("hold", diagnostics),
-        follow_time: table.take_duration("follow", diagnostics),
-        damping: table.take_duration("damping", diagnostics),
-        report_expiry: table.take_duration("expiry", diagnostics),
-        demand_retention: table.take_duration("memory", diagnostics),
+        assumed_utilization: table.take_number("assumed"),
+        hold_time: table.take_duration("hold"),
+        follow_time: table.take_duration("follow"),
+        damping: table.take_duration("damping"),
+        report_expiry: table.take_duration("expiry"),
+        demand_retention: table.take_duration("memory"),
     };
     if settings.hold_time < settings.follow_time {
         let diagnostic = Diagnostic::error(table.span().clone(), "`hold` must not be shorter than `follow`");
-        diagnostics.push(diagnostic.with_hint(
+        root.report(diagnostic.with_hint(
             "increase `hold` so that clients have time to switch clusters before traffic is moved again",
         ));
     }
-    table.finish(diagnostics);
+    table.finish();
     BalanceSection { span, is_disabled, settings }
 }

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use super::checks::parse_header;
 use super::nodes::RawNode;
-use crate::diagnostic::{Diagnostic, SourceSpan};
+use crate::diagnostic::{Diagnostic, DiagnosticSink, SourceSpan};
 use crate::document::{ConfigValue, SpannedValue, TableReader};
 use crate::server::alerts::{is_loopback_host, split_host_port};
 use crate::text::networks::parse_prefix;
@@ -34,30 +34,26 @@ pub struct RawDiscovery {
 
 /// Parses a cluster's `inventory` table, which says how to fetch its node list from a URL, a file or DNS.
 /// Reports an error and returns `None` if it is invalid.
-pub(super) fn parse_discovery(
-    value: &ConfigValue<'_>,
-    diagnostics: &mut Vec<Diagnostic>,
-) -> Option<RawDiscovery> {
-    let mut table = value.parse_table("`inventory`", diagnostics)?;
+pub(super) fn parse_discovery(value: &ConfigValue<'_>) -> Option<RawDiscovery> {
+    let mut table = value.parse_table("`inventory`")?;
     for (key, source_key) in SOURCE_SPECIFIC_KEYS {
         if table.peek(source_key).is_none() {
             let message = format!("`{key}` applies only to an inventory that sets `{source_key}`");
-            table.reject_key(key, &message, &format!("remove `{key}`"), diagnostics);
+            table.reject_key(key, &message, &format!("remove `{key}`"));
         }
     }
-    let token_file = table.take("token_file").and_then(|value| value.parse_path(diagnostics));
-    let roots = table.take("roots").and_then(|value| value.parse_path(diagnostics));
-    let source = take_source(&mut table, token_file.as_ref(), diagnostics);
-    let resolvers = take_resolvers(&mut table, diagnostics);
-    let networks = table.take_required("networks", diagnostics).map(|list| list.parse_list(diagnostics));
-    let networks: Vec<Prefix> =
-        networks.iter().flatten().filter_map(|network| parse_prefix(network, diagnostics)).collect();
-    let max = table.take_required("max", diagnostics);
-    let nodes_max = max.as_ref().and_then(|max| max.parse_integer::<usize>(diagnostics));
-    let interval = table.take_duration("interval", diagnostics);
-    let drain_time = table.take_duration("drain", diagnostics);
-    let probes_listed_port = table.take_enum("probe_port", &[("check", false), ("list", true)], diagnostics);
-    table.finish(diagnostics);
+    let token_file = table.take("token_file").and_then(|value| value.parse_path());
+    let roots = table.take("roots").and_then(|value| value.parse_path());
+    let source = take_source(&mut table, token_file.as_ref());
+    let resolvers = take_resolvers(&mut table);
+    let networks = table.take_required("networks").map(|list| list.parse_list());
+    let networks: Vec<Prefix> = networks.iter().flatten().filter_map(parse_prefix).collect();
+    let max = table.take_required("max");
+    let nodes_max = max.as_ref().and_then(|max| max.parse_integer::<usize>());
+    let interval = table.take_duration("interval");
+    let drain_time = table.take_duration("drain");
+    let probes_listed_port = table.take_enum("probe_port", &[("check", false), ("list", true)]);
+    table.finish();
     if networks.is_empty() {
         return None;
     }
@@ -74,7 +70,7 @@ pub(super) fn validate_nodes_max(
     discovery: &RawDiscovery,
     nodes: &[RawNode],
     min_nodes: &SpannedValue<u16>,
-    diagnostics: &mut Vec<Diagnostic>,
+    diagnostics: &DiagnosticSink,
 ) {
     let max = discovery.settings.nodes_max;
     for family in IpFamily::ALL {
@@ -113,27 +109,26 @@ pub(super) fn validate_nodes_max(
 fn take_source(
     table: &mut TableReader<'_>,
     token_file: Option<&SpannedValue<PathBuf>>,
-    diagnostics: &mut Vec<Diagnostic>,
 ) -> Option<DiscoverySource> {
     let (headers, record_type) = (table.take("headers"), table.take("type"));
     match (table.take("url"), table.take("file"), table.take("dns")) {
         (Some(url), None, None) => {
-            parse_endpoint(&url, headers.as_ref(), token_file, diagnostics).map(DiscoverySource::Url)
+            parse_endpoint(&url, headers.as_ref(), token_file).map(DiscoverySource::Url)
         }
         (None, Some(file), None) => {
-            let path = file.parse_path(diagnostics)?;
+            let path = file.parse_path()?;
             if path.value.file_name().is_some_and(|name| name.to_string_lossy().contains(['*', '?', '['])) {
                 let note =
                     Diagnostic::note(path.span, "`file` names one file, and does not expand glob patterns");
-                diagnostics.push(note.with_hint("write all nodes of the cluster to one file"));
+                file.report(note.with_hint("write all nodes of the cluster to one file"));
             }
             Some(DiscoverySource::File(path.value))
         }
-        (None, None, Some(name)) => parse_dns_source(&name, record_type.as_ref(), diagnostics),
+        (None, None, Some(name)) => parse_dns_source(&name, record_type.as_ref()),
         _ => {
             let message = "`inventory` must set exactly one of `url`, `file` and `dns`";
             let hint = "for example, `url = \"https://inventory.example.com/sin\"`";
-            diagnostics.push(Diagnostic::error(table.span().clone(), message).with_hint(hint));
+            table.report(Diagnostic::error(table.span().clone(), message).with_hint(hint));
             None
         }
     }
@@ -146,29 +141,26 @@ fn parse_endpoint(
     url: &ConfigValue<'_>,
     headers: Option<&ConfigValue<'_>>,
     token_file: Option<&SpannedValue<PathBuf>>,
-    diagnostics: &mut Vec<Diagnostic>,
 ) -> Option<DiscoveryEndpoint> {
-    let entries = headers.map(|headers| headers.parse_entries(diagnostics)).unwrap_or_default();
-    let headers: Vec<(String, String)> =
-        entries.iter().filter_map(|entry| parse_header(entry, diagnostics)).collect();
-    let text = url.parse_non_empty_string(diagnostics)?;
+    let entries = headers.map(|headers| headers.parse_entries()).unwrap_or_default();
+    let headers: Vec<(String, String)> = entries.iter().filter_map(parse_header).collect();
+    let text = url.parse_non_empty_string()?;
     let host = match parse_url_host(text) {
         Ok(host) => host,
         Err(reason) => {
             let diagnostic = Diagnostic::error(url.span.clone(), format!("invalid `url`: {reason}"));
-            diagnostics.push(diagnostic.with_hint("for example, `\"https://inventory.example.com/sin\"`"));
+            url.report(diagnostic.with_hint("for example, `\"https://inventory.example.com/sin\"`"));
             return None;
         }
     };
     if let Some(file) = token_file {
         if !text.starts_with("https://") && !is_loopback_host(&host) {
             let diagnostic = Diagnostic::error(file.span.clone(), "cannot send a token without TLS");
-            diagnostics.push(diagnostic.with_hint("use `https://` in `url`, or remove `token_file`"));
+            url.report(diagnostic.with_hint("use `https://` in `url`, or remove `token_file`"));
         }
         if headers.iter().any(|(name, _)| name.eq_ignore_ascii_case("authorization")) {
             let message = "`token_file` conflicts with the `Authorization` header in `headers`";
-            diagnostics
-                .push(Diagnostic::error(file.span.clone(), message).with_hint("remove one of the two"));
+            url.report(Diagnostic::error(file.span.clone(), message).with_hint("remove one of the two"));
         }
     }
     let token_file = token_file.map(|file| file.value.clone());
@@ -196,18 +188,17 @@ fn parse_url_host(url: &str) -> Result<String, String> {
 fn parse_dns_source(
     value: &ConfigValue<'_>,
     record_type: Option<&ConfigValue<'_>>,
-    diagnostics: &mut Vec<Diagnostic>,
 ) -> Option<DiscoverySource> {
-    let text = value.parse_non_empty_string(diagnostics)?;
+    let text = value.parse_non_empty_string()?;
     let is_srv = match record_type {
-        Some(record_type) => record_type.parse_enum(&[("address", false), ("srv", true)], diagnostics)?,
+        Some(record_type) => record_type.parse_enum(&[("address", false), ("srv", true)])?,
         None => text.starts_with('_'),
     };
     let is_hostname = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte))
         && text.bytes().any(|byte| byte.is_ascii_alphabetic());
     let Some(name) = Name::parse(text, Some(&Name::root())).ok().filter(|_| is_hostname) else {
         let hint = "use a fully qualified name without a scheme or port, such as `\"edge.service.consul\"`";
-        diagnostics.push(value.invalid_value_error("a DNS name").with_hint(hint));
+        value.report(value.invalid_value_error("a DNS name").with_hint(hint));
         return None;
     };
     Some(if is_srv { DiscoverySource::DnsSrv(name) } else { DiscoverySource::DnsAddresses(name) })

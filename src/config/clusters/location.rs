@@ -11,11 +11,11 @@ use steerdns_core::topology::geo::places::{self, PlaceMatch};
 const MISREAD_KM: f64 = 100.0;
 
 /// Parses `[latitude, longitude]`, a city name, an airport code or a cloud region.
-pub(crate) fn parse_location(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<GeoPoint> {
+pub(crate) fn parse_location(value: &ConfigValue<'_>) -> Option<GeoPoint> {
     if let Some(text) = value.as_str() {
         // A value that earlier releases accept must keep its location, even where that is wrong.
         if let [city] = cities::find_by_name(text)[..] {
-            diagnostics.extend(lint_misread_city(value, text, city));
+            value.diagnostics().extend(lint_misread_city(value, text, city));
             return Some(city.point());
         }
         let (message, hint) = match (resolve_city(text), parse_coordinates(text)) {
@@ -25,13 +25,13 @@ pub(crate) fn parse_location(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diag
             }
             (Err(error), None) => error,
         };
-        diagnostics.push(Diagnostic::error(value.span.clone(), message).with_hint(hint));
+        value.report(Diagnostic::error(value.span.clone(), message).with_hint(hint));
         return None;
     }
-    let elements = value.parse_list(diagnostics);
+    let elements = value.parse_list();
     let [lat, lon] = &elements[..] else {
         if value.is_list() {
-            diagnostics.push(
+            value.report(
                 value
                     .invalid_value_error("a `[latitude, longitude]` pair")
                     .with_hint("for example, `place = [1.35, 103.82]`"),
@@ -39,9 +39,9 @@ pub(crate) fn parse_location(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diag
         }
         return None;
     };
-    let (lat, lon) = lat.parse_number(diagnostics).zip(lon.parse_number(diagnostics))?;
+    let (lat, lon) = lat.parse_number().zip(lon.parse_number())?;
     let report = |(message, hint): (String, String)| {
-        diagnostics.push(Diagnostic::error(value.span.clone(), message).with_hint(hint))
+        value.report(Diagnostic::error(value.span.clone(), message).with_hint(hint))
     };
     validate_coordinates(lat, lon, format_point).map_err(report).ok()
 }

@@ -18,7 +18,7 @@ use self::discovery::{RawDiscovery, parse_discovery, validate_nodes_max};
 use self::location::{format_city, parse_location};
 use self::nodes::{RawNode, parse_node, parse_override, parse_target_host};
 use self::policies::{RawPolicy, parse_policy};
-use crate::diagnostic::{Diagnostic, SourceFile, SourceSpan, downgrade_errors, has_errors};
+use crate::diagnostic::{Diagnostic, DiagnosticSink, SourceFile, SourceSpan, downgrade_errors, has_errors};
 use crate::document::{
     ConfigValue, ParseStatus, SpannedValue, TableReader, enforce_max_count, parse_document,
     reject_case_collisions,
@@ -124,14 +124,15 @@ pub(crate) fn missing_clusters_config(edition: Edition) -> ClustersConfig {
 
 /// Parses the top level of clusters.toml. Reports names that differ only in case, and too many health checks,
 /// clusters or vantage points (the regions that nodes are probed from).
-fn parse_root_table(mut table: TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> ClustersConfig {
-    let checks = table.take_named_entries("check", diagnostics, parse_check);
-    let clusters = table.take_named_entries("cluster", diagnostics, parse_cluster);
-    let policies = table.take_named_entries("policy", diagnostics, parse_policy);
-    let balance = parse_balance(&mut table, diagnostics);
-    let vantages = table.take_named_entries("vantage", diagnostics, parse_vantage);
+fn parse_root_table(mut table: TableReader<'_>) -> ClustersConfig {
+    let diagnostics = table.diagnostics();
+    let checks = table.take_named_entries("check", parse_check);
+    let clusters = table.take_named_entries("cluster", parse_cluster);
+    let policies = table.take_named_entries("policy", parse_policy);
+    let balance = parse_balance(&mut table);
+    let vantages = table.take_named_entries("vantage", parse_vantage);
     let span = table.span().clone();
-    table.finish(diagnostics);
+    table.finish();
     reject_case_collisions(checks.iter().map(|check| &check.key), "check", diagnostics);
     reject_case_collisions(clusters.iter().map(|cluster| &cluster.key), "cluster", diagnostics);
     reject_case_collisions(policies.iter().map(|policy| &policy.key), "policy", diagnostics);
@@ -146,52 +147,50 @@ fn parse_root_table(mut table: TableReader<'_>, diagnostics: &mut Vec<Diagnostic
 /// Parses one `[cluster.…]` table of clusters.toml: a group of servers at one location, or an external host
 /// name. If `value` is not a table, returns a stand-in with its name, so that references to it cause no
 /// further errors.
-fn parse_cluster(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<RawCluster> {
-    let key = value.parse_key_as_label("cluster", diagnostics);
-    match value.parse_named_table("cluster", diagnostics) {
-        Some(table) => parse_cluster_table(key, table, diagnostics),
+fn parse_cluster(value: &ConfigValue<'_>) -> Option<RawCluster> {
+    let key = value.parse_key_as_label("cluster");
+    match value.parse_named_table("cluster") {
+        Some(table) => parse_cluster_table(key, table),
         // Keep the cluster's key, so that policies that refer to it do not cause further errors.
         None => {
-            let cluster = parse_cluster_table(key, value.empty_table(), &mut Vec::new())?;
+            let (cluster, _) = value.diagnostics().capture(|| parse_cluster_table(key, value.empty_table()));
             Some(RawCluster {
                 missing_node_errors: None,
                 has_valid_nodes: false,
                 has_node_diagnostics: false,
-                ..cluster
+                ..cluster?
             })
         }
     }
 }
 
 /// Parses and validates the settings and nodes of the cluster named `key`.
-fn parse_cluster_table(
-    key: SpannedValue<Arc<str>>,
-    mut table: TableReader<'_>,
-    diagnostics: &mut Vec<Diagnostic>,
-) -> Option<RawCluster> {
+fn parse_cluster_table(key: SpannedValue<Arc<str>>, mut table: TableReader<'_>) -> Option<RawCluster> {
+    let diagnostics = table.diagnostics();
     let target = table.take("target");
     let start_index = diagnostics.len();
     let location = match target {
         Some(_) => table.take("place"),
-        None => table.take_required("place", diagnostics),
+        None => table.take_required("place"),
     };
     // Use the cluster's own city in the hint for a missing `place`, because users paste the example.
-    if let Some((missing, city)) = diagnostics
-        .get_mut(start_index)
-        .and_then(|diagnostic| Some((diagnostic, places::find_place(&key.value).city()?)))
-    {
-        missing.hint = Some(format!("for example, `place = {}`", format_city(city)));
-    }
+    diagnostics.visit_from(start_index, |reported| {
+        if let Some(missing) = reported.first_mut()
+            && let Some(city) = places::find_place(&key.value).city()
+        {
+            missing.hint = Some(format!("for example, `place = {}`", format_city(city)));
+        }
+    });
     let location_span = location.as_ref().map(|value| value.span.clone());
-    let location = location.and_then(|value| parse_location(&value, diagnostics));
+    let location = location.and_then(|value| parse_location(&value));
     // A missing location has already been reported; use a placeholder.
     let location = if target.is_some() { location } else { location.or(GeoPoint::new(0.0, 0.0)) };
-    let region = table.take("region").and_then(|value| value.parse_label(diagnostics));
+    let region = table.take("region").and_then(|value| value.parse_label());
     let has_capacity = table.peek("capacity").is_some();
-    let capacity = table.take("capacity").and_then(|value| value.parse_integer(diagnostics));
+    let capacity = table.take("capacity").and_then(|value| value.parse_integer());
     let capacity_per_node = table.take("capacity_per_node").and_then(|value| {
         let (message, hint) = match (has_capacity, &target) {
-            (false, None) => return value.parse_integer(diagnostics),
+            (false, None) => return value.parse_integer(),
             (true, _) => (
                 "a cluster cannot have both `capacity` and `capacity_per_node`",
                 "remove one of the two keys",
@@ -203,20 +202,19 @@ fn parse_cluster_table(
         diagnostics.push(Diagnostic::error(value.key_span.clone(), message).with_hint(hint));
         None
     });
-    let check = table.take("check").and_then(|value| value.parse_reference(diagnostics));
+    let check = table.take("check").and_then(|value| value.parse_reference());
     let min_nodes_span = table.peek("min_nodes").map_or_else(|| table.span().clone(), |value| value.span);
-    let min_nodes =
-        SpannedValue { value: table.take_integer("min_nodes", diagnostics), span: min_nodes_span };
-    let slow_start = table.take_duration("ramp", diagnostics);
+    let min_nodes = SpannedValue { value: table.take_integer("min_nodes"), span: min_nodes_span };
+    let slow_start = table.take_duration("ramp");
     let has_admission_control = table.edition() >= Edition::V2 && !slow_start.is_zero();
-    let failback = table.take_enum("failback", &FailbackMode::ALL, diagnostics);
-    let static_override = table.take("override").and_then(|value| parse_override(&value, diagnostics));
+    let failback = table.take_enum("failback", &FailbackMode::ALL);
+    let static_override = table.take("override").and_then(|value| parse_override(&value));
     let start_index = diagnostics.len();
     let node_span = table.peek("node").map(|value| value.key_span);
-    let mut nodes = table.take_named_entries("node", diagnostics, parse_node);
-    let name = target.as_ref().and_then(|target| parse_target_host(target, diagnostics));
+    let mut nodes = table.take_named_entries("node", parse_node);
+    let name = target.as_ref().and_then(parse_target_host);
     let inventory = table.take("inventory");
-    let discovery = inventory.as_ref().and_then(|value| parse_discovery(value, diagnostics));
+    let discovery = inventory.as_ref().and_then(parse_discovery);
     if let (Some(target), Some(inventory)) = (&target, &inventory) {
         let message = "a cluster cannot have both an `inventory` and a `target`";
         let diagnostic = Diagnostic::error(inventory.key_span.clone(), message)
@@ -238,14 +236,14 @@ fn parse_cluster_table(
             )
         })),
         (None, _) if nodes.is_empty() && inventory.is_none() => {
-            table.report_missing("node", missing_node_errors.insert(Vec::new()))
+            missing_node_errors = Some(diagnostics.capture(|| table.report_missing("node")).1);
         }
         _ => {}
     }
     let (has_valid_nodes, has_node_diagnostics) =
-        (!has_errors(&diagnostics[start_index..]), diagnostics.len() > start_index);
+        diagnostics.visit_from(start_index, |reported| (!has_errors(reported), !reported.is_empty()));
     let span = table.span().clone();
-    table.finish(diagnostics);
+    table.finish();
     reject_case_collisions(nodes.iter().map(|(key, _)| key), "node", diagnostics);
     let nodes: Vec<RawNode> = nodes.into_iter().map(|(_, node)| node).collect();
     if let Some(discovery) = &discovery {
@@ -254,7 +252,7 @@ fn parse_cluster_table(
         let start_index = diagnostics.len();
         validate_min_nodes(&min_nodes, &key.value, &nodes, diagnostics);
         if has_node_diagnostics {
-            downgrade_errors(&mut diagnostics[start_index..]);
+            diagnostics.visit_from(start_index, downgrade_errors);
         }
     }
     for family in IpFamily::ALL {
@@ -296,7 +294,7 @@ fn validate_min_nodes(
     min_nodes: &SpannedValue<u16>,
     key: &str,
     nodes: &[RawNode],
-    diagnostics: &mut Vec<Diagnostic>,
+    diagnostics: &DiagnosticSink,
 ) {
     for family in IpFamily::ALL {
         let has_family = |node: &&RawNode| {

@@ -24,29 +24,23 @@ pub struct RawNode {
 
 /// Parses one entry of a cluster's `node` table: a server, given as a list of its addresses or as a table
 /// with further settings such as its weight. Returns the node's name and the node.
-pub(super) fn parse_node(
-    value: &ConfigValue<'_>,
-    diagnostics: &mut Vec<Diagnostic>,
-) -> Option<(SpannedValue<Arc<str>>, RawNode)> {
-    let key = value.parse_key_as_label("node", diagnostics);
+pub(super) fn parse_node(value: &ConfigValue<'_>) -> Option<(SpannedValue<Arc<str>>, RawNode)> {
+    let key = value.parse_key_as_label("node");
     // `sin-1 = ["192.0.2.11"]` is shorthand for a table with only `addresses`.
     let is_shorthand = !value.is_table();
-    let mut table =
-        if is_shorthand { value.empty_table() } else { value.parse_named_table("node", diagnostics)? };
-    let list = if is_shorthand { Some(value.clone()) } else { table.take_required("addresses", diagnostics) };
-    let raw_addresses = list.map(|list| parse_addresses(&list, diagnostics)).unwrap_or_default();
+    let mut table = if is_shorthand { value.empty_table() } else { value.parse_named_table("node")? };
+    let list = if is_shorthand { Some(value.clone()) } else { table.take_required("addresses") };
+    let raw_addresses = list.map(|list| parse_addresses(&list)).unwrap_or_default();
     let mut addresses: Vec<NodeAddress> =
         raw_addresses.iter().map(|address| NodeAddress::new(address.value)).collect();
-    let weight = table.take_integer("weight", diagnostics);
+    let weight = table.take_integer("weight");
     let probe = table.take("probe");
-    let probe_checks = probe
-        .as_ref()
-        .map(|probe| apply_probe_addresses(probe, &mut addresses, diagnostics))
-        .unwrap_or_default();
+    let probe_checks =
+        probe.as_ref().map(|probe| apply_probe_addresses(probe, &mut addresses)).unwrap_or_default();
     let probe_span = probe.map(|probe| probe.span);
-    let static_override = table.take("override").and_then(|value| parse_override(&value, diagnostics));
+    let static_override = table.take("override").and_then(|value| parse_override(&value));
     if !is_shorthand {
-        table.finish(diagnostics);
+        table.finish();
     }
     let address_spans = raw_addresses.into_iter().map(|address| address.span).collect();
     Some((
@@ -61,18 +55,18 @@ pub(super) fn parse_node(
 }
 
 /// Parses a list of IP addresses, reporting and skipping invalid ones.
-fn parse_addresses(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Vec<SpannedValue<IpAddr>> {
-    let elements = value.parse_list(diagnostics);
-    elements.iter().filter_map(|element| parse_address(element, diagnostics)).collect()
+fn parse_addresses(value: &ConfigValue<'_>) -> Vec<SpannedValue<IpAddr>> {
+    let elements = value.parse_list();
+    elements.iter().filter_map(parse_address).collect()
 }
 
 /// Parses a node address that is served in DNS responses. Warns about loopback and link-local addresses.
-fn parse_address(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<SpannedValue<IpAddr>> {
-    let text = value.parse_string(diagnostics)?;
+fn parse_address(value: &ConfigValue<'_>) -> Option<SpannedValue<IpAddr>> {
+    let text = value.parse_string()?;
     let Ok(ip) = text.parse::<IpAddr>() else {
         let diagnostic =
             Diagnostic::error(value.span.clone(), format!("invalid IP address `{}`", format_value(text)));
-        diagnostics.push(match text.parse::<SocketAddr>() {
+        value.report(match text.parse::<SocketAddr>() {
             Ok(socket) => diagnostic
                 .with_hint(format!("use `\"{}\"`, and set the port in the health check", socket.ip())),
             Err(_) if text.contains('/') => diagnostic.with_hint("use a single address, not a network"),
@@ -82,7 +76,7 @@ fn parse_address(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> 
         });
         return None;
     };
-    if !validate_unicast(ip, value, diagnostics) {
+    if !validate_unicast(ip, value) {
         return None;
     }
     let local = match ip {
@@ -94,14 +88,13 @@ fn parse_address(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> 
     if let Some(local) = local {
         let diagnostic =
             Diagnostic::warning(value.span.clone(), format!("`{ip}` is {local}, which clients cannot reach"));
-        diagnostics
-            .push(diagnostic.with_hint("if this address is only for health checks, move it to `probe`"));
+        value.report(diagnostic.with_hint("if this address is only for health checks, move it to `probe`"));
     }
     Some(value.with_span(ip))
 }
 
 /// Returns whether `ip` is a usable unicast address, and reports an error at `value` if it is not.
-fn validate_unicast(ip: IpAddr, value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> bool {
+fn validate_unicast(ip: IpAddr, value: &ConfigValue<'_>) -> bool {
     let is_mapped = matches!(ip, IpAddr::V6(v6) if v6.to_ipv4_mapped().is_some());
     let problem = match ip {
         ip if ip.is_unspecified() => "the unspecified address",
@@ -112,7 +105,7 @@ fn validate_unicast(ip: IpAddr, value: &ConfigValue<'_>, diagnostics: &mut Vec<D
     };
     let diagnostic =
         Diagnostic::error(value.span.clone(), format!("`{ip}` is {problem} and cannot be used for a node"));
-    diagnostics.push(match ip.to_canonical() {
+    value.report(match ip.to_canonical() {
         canonical if canonical != ip => diagnostic.with_hint(format!("use `\"{canonical}\"`")),
         _ => diagnostic,
     });
@@ -128,32 +121,26 @@ type ProbeEndpoint = (IpAddr, Option<u16>);
 fn apply_probe_addresses(
     value: &ConfigValue<'_>,
     addresses: &mut [NodeAddress],
-    diagnostics: &mut Vec<Diagnostic>,
 ) -> Vec<SpannedValue<Arc<str>>> {
     let count = addresses.len();
     if !value.is_table() {
-        let elements = value.parse_list(diagnostics);
-        for (address, endpoint) in
-            addresses.iter_mut().zip(parse_probe_endpoints(value, &elements, count, diagnostics))
-        {
+        let elements = value.parse_list();
+        for (address, endpoint) in addresses.iter_mut().zip(parse_probe_endpoints(value, &elements, count)) {
             (address.probe_ip, address.probe_port) =
                 endpoint.unwrap_or((address.probe_ip, address.probe_port));
         }
         return Vec::new();
     }
-    let mut parse_entry = |entry: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>| {
+    let parse_entry = |entry: &ConfigValue<'_>| {
         let check: Arc<str> = entry.key.into();
         // The list brackets are optional for a node with one address.
-        let elements = if entry.is_list() { entry.parse_list(diagnostics) } else { vec![entry.clone()] };
-        for (address, endpoint) in
-            addresses.iter_mut().zip(parse_probe_endpoints(entry, &elements, count, diagnostics))
-        {
+        let elements = if entry.is_list() { entry.parse_list() } else { vec![entry.clone()] };
+        for (address, endpoint) in addresses.iter_mut().zip(parse_probe_endpoints(entry, &elements, count)) {
             address.check_endpoints.extend(endpoint.map(|(ip, port)| (Arc::clone(&check), ip, port)));
         }
         SpannedValue { value: check, span: entry.key_span.clone() }
     };
-    let entries = value.parse_entries(diagnostics);
-    entries.iter().map(|entry| parse_entry(entry, diagnostics)).collect()
+    value.parse_entries().iter().map(parse_entry).collect()
 }
 
 /// Parses `elements`, the items of the list `value`, into the IP address and optional port to health-check in
@@ -163,7 +150,6 @@ fn parse_probe_endpoints(
     value: &ConfigValue<'_>,
     elements: &[ConfigValue<'_>],
     address_count: usize,
-    diagnostics: &mut Vec<Diagnostic>,
 ) -> Vec<Option<ProbeEndpoint>> {
     if elements.len() != address_count && !elements.is_empty() && address_count > 0 {
         let message = format!(
@@ -171,24 +157,24 @@ fn parse_probe_endpoints(
             format_value(value.key),
             elements.len()
         );
-        diagnostics.push(
+        value.report(
             Diagnostic::error(value.span.clone(), message).with_hint("use the same order as in `addresses`"),
         );
     }
-    elements.iter().map(|element| parse_probe_endpoint(element, diagnostics)).collect()
+    elements.iter().map(parse_probe_endpoint).collect()
 }
 
 /// Parses the IP address, with an optional port, that health checks connect to instead of a node's served
 /// address. Reports an error and returns `None` if it is invalid.
-fn parse_probe_endpoint(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<ProbeEndpoint> {
-    let text = value.parse_string(diagnostics)?;
+fn parse_probe_endpoint(value: &ConfigValue<'_>) -> Option<ProbeEndpoint> {
+    let text = value.parse_string()?;
     let target = match (text.parse::<IpAddr>(), text.parse::<SocketAddr>()) {
         (Ok(ip), _) => (ip, None),
         (_, Ok(socket)) if socket.port() != 0 => (socket.ip(), Some(socket.port())),
         (_, Ok(socket)) => {
             let diagnostic =
                 Diagnostic::error(value.span.clone(), format!("invalid port 0 in probe address `{socket}`"));
-            diagnostics.push(diagnostic.with_hint("use a port from 1 to 65535"));
+            value.report(diagnostic.with_hint("use a port from 1 to 65535"));
             return None;
         }
         _ => {
@@ -197,33 +183,28 @@ fn parse_probe_endpoint(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnosti
                 format_value(text)
             );
             let hint = "for example, `\"10.0.0.12\"`, `\"10.0.0.12:8080\"` or `\"[2001:db8::12]:8080\"`";
-            diagnostics.push(Diagnostic::error(value.span.clone(), message).with_hint(hint));
+            value.report(Diagnostic::error(value.span.clone(), message).with_hint(hint));
             return None;
         }
     };
-    validate_unicast(target.0, value, diagnostics).then_some(target)
+    validate_unicast(target.0, value).then_some(target)
 }
 
 /// Parses the `override` table of a cluster or node, which forces its state to `drain`, `down` or `up` and
 /// gives the reason.
-pub(super) fn parse_override(
-    value: &ConfigValue<'_>,
-    diagnostics: &mut Vec<Diagnostic>,
-) -> Option<StaticOverride> {
-    let mut table = value.parse_table("`override`", diagnostics)?;
+pub(super) fn parse_override(value: &ConfigValue<'_>) -> Option<StaticOverride> {
+    let mut table = value.parse_table("`override`")?;
     let kinds = OverrideKind::ALL.map(|kind| (kind.keyword(), kind));
-    let kind =
-        table.take_required("verdict", diagnostics).and_then(|value| value.parse_enum(&kinds, diagnostics));
-    let reason =
-        table.take_required("why", diagnostics).and_then(|value| value.parse_non_empty_string(diagnostics));
-    table.finish(diagnostics);
+    let kind = table.take_required("verdict").and_then(|value| value.parse_enum(&kinds));
+    let reason = table.take_required("why").and_then(|value| value.parse_non_empty_string());
+    table.finish();
     Some(StaticOverride { kind: kind?, reason: reason?.into() })
 }
 
 /// Parses a cluster's `target`: the external host name, such as a CDN's, that it has instead of nodes. The
 /// name is absolute even without a trailing dot.
-pub(super) fn parse_target_host(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<Name> {
-    let text = value.parse_non_empty_string(diagnostics)?;
+pub(super) fn parse_target_host(value: &ConfigValue<'_>) -> Option<Name> {
+    let text = value.parse_non_empty_string()?;
     let is_host = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
     let hint = match text.parse::<IpAddr>() {
         Ok(_) => "to use an IP address, define a node instead, as in `node = { n1 = [\"…\"] }`",
@@ -236,7 +217,7 @@ pub(super) fn parse_target_host(value: &ConfigValue<'_>, diagnostics: &mut Vec<D
     });
     if name.is_none() {
         let message = format!("invalid hostname `{}`", format_value(text));
-        diagnostics.push(Diagnostic::error(value.span.clone(), message).with_hint(hint));
+        value.report(Diagnostic::error(value.span.clone(), message).with_hint(hint));
     }
     name
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::clusters::shares::{RawShare, parse_share};
-use crate::diagnostic::{Diagnostic, SourceSpan};
+use crate::diagnostic::{Diagnostic, DiagnosticSink, SourceSpan};
 use crate::document::{ConfigValue, SpannedValue, TableReader, reject_duplicates};
 use crate::text::geo_codes;
 use crate::text::networks;
@@ -111,39 +111,35 @@ impl RawClusterOrder {
 
 /// Parses one `[policy.…]` table of clusters.toml: a steering policy, which decides which clients get which
 /// clusters. Reports an error and returns `None` if `value` is not a table.
-pub(crate) fn parse_policy(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<RawPolicy> {
-    let key = value.parse_key_as_label("policy", diagnostics);
-    let mut table = value.parse_named_table("policy", diagnostics)?;
-    let policy = parse_policy_settings(&mut table, key, diagnostics);
-    table.finish(diagnostics);
+pub(crate) fn parse_policy(value: &ConfigValue<'_>) -> Option<RawPolicy> {
+    let key = value.parse_key_as_label("policy");
+    let mut table = value.parse_named_table("policy")?;
+    let policy = parse_policy_settings(&mut table, key);
+    table.finish();
     Some(policy)
 }
 
 /// Takes the settings of a steering policy (its clusters, rules, traffic shares and so on) from `table`, and
 /// names the policy `key`. `table` is a `[policy.…]` table, or a service's table with the settings inline.
-pub(crate) fn parse_policy_settings(
-    table: &mut TableReader<'_>,
-    key: SpannedValue<Arc<str>>,
-    diagnostics: &mut Vec<Diagnostic>,
-) -> RawPolicy {
-    let clusters = table.take("clusters").map(|value| parse_cluster_list(&value, diagnostics));
+pub(crate) fn parse_policy_settings(table: &mut TableReader<'_>, key: SpannedValue<Arc<str>>) -> RawPolicy {
+    let clusters = table.take("clusters").map(|value| parse_cluster_list(&value));
     let clusters = clusters.filter(|clusters| !clusters.value.is_empty());
-    let spread = parse_spread(table, diagnostics);
-    let ecs = table.take_bool("ecs", diagnostics);
-    let distance = table.take_enum("distance", &DistanceModel::ALL, diagnostics);
-    let rtt = table.take("rtt").and_then(|value| value.parse_path(diagnostics));
+    let spread = parse_spread(table);
+    let ecs = table.take_bool("ecs");
+    let distance = table.take_enum("distance", &DistanceModel::ALL);
+    let rtt = table.take("rtt").and_then(|value| value.parse_path());
     let margin = table.peek("rtt_margin");
-    let rtt_margin = table.take_duration("rtt_margin", diagnostics);
+    let rtt_margin = table.take_duration("rtt_margin");
     if let Some(value) = margin.filter(|_| rtt.is_none()) {
         let diagnostic =
             Diagnostic::warning(value.key_span, "`rtt_margin` has no effect without an RTT table");
-        diagnostics.push(diagnostic.with_hint("add `rtt = \"…\"`, or remove `rtt_margin`"));
+        table.report(diagnostic.with_hint("add `rtt = \"…\"`, or remove `rtt_margin`"));
     }
-    let quality = table.take("quality").and_then(|value| parse_quality_weight(&value, diagnostics));
-    let share = table.take("share").and_then(|value| parse_share(&value, diagnostics));
-    let rules = table.take("rule").map(|value| value.parse_list(diagnostics)).unwrap_or_default();
-    let rules: Vec<RawRule> = rules.iter().filter_map(|value| parse_rule(value, diagnostics)).collect();
-    warn_unreachable_rules(&rules, diagnostics);
+    let quality = table.take("quality").and_then(|value| parse_quality_weight(&value));
+    let share = table.take("share").and_then(|value| parse_share(&value));
+    let rules = table.take("rule").map(|value| value.parse_list()).unwrap_or_default();
+    let rules: Vec<RawRule> = rules.iter().filter_map(parse_rule).collect();
+    warn_unreachable_rules(&rules, table.diagnostics());
     RawPolicy { key, clusters, rules, share, spread, ecs, distance, rtt, rtt_margin, quality }
 }
 
@@ -154,17 +150,17 @@ pub(crate) fn default_distance(edition: Edition) -> DistanceModel {
 
 /// Parses a policy's `quality` table, which makes a cluster count as farther away while the network path to
 /// it is slower than usual. `{}` selects the defaults.
-fn parse_quality_weight(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<QualityWeight> {
-    let mut table = value.parse_table("`quality`", diagnostics)?;
-    let weight = table.take_number("weight", diagnostics) as f32;
-    let tolerate_ms = table.take_number("tolerate_ms", diagnostics) as f32;
-    table.finish(diagnostics);
+fn parse_quality_weight(value: &ConfigValue<'_>) -> Option<QualityWeight> {
+    let mut table = value.parse_table("`quality`")?;
+    let weight = table.take_number("weight") as f32;
+    let tolerate_ms = table.take_number("tolerate_ms") as f32;
+    table.finish();
     Some(QualityWeight { weight, tolerate_ms })
 }
 
 /// Warns if a steering policy's rule follows one that matches all clients. The first matching rule applies,
 /// so the later one is never used.
-fn warn_unreachable_rules(rules: &[RawRule], diagnostics: &mut Vec<Diagnostic>) {
+fn warn_unreachable_rules(rules: &[RawRule], diagnostics: &DiagnosticSink) {
     let Some(catch_all_index) = rules.iter().position(|rule| rule.is_catch_all) else { return };
     if let Some(next) = rules.get(catch_all_index + 1) {
         let diagnostic =
@@ -178,31 +174,25 @@ fn warn_unreachable_rules(rules: &[RawRule], diagnostics: &mut Vec<Diagnostic>) 
 }
 
 /// Parses a list of cluster names, and reports duplicates.
-pub(crate) fn parse_cluster_list(
-    value: &ConfigValue<'_>,
-    diagnostics: &mut Vec<Diagnostic>,
-) -> SpannedValue<Vec<SpannedValue<Arc<str>>>> {
-    let elements = value.parse_list(diagnostics);
-    let clusters = elements.iter().filter_map(|element| element.parse_reference(diagnostics)).collect();
-    value.with_span(reject_duplicates(clusters, diagnostics))
+pub(crate) fn parse_cluster_list(value: &ConfigValue<'_>) -> SpannedValue<Vec<SpannedValue<Arc<str>>>> {
+    let elements = value.parse_list();
+    let clusters = elements.iter().filter_map(|element| element.parse_reference()).collect();
+    value.with_span(reject_duplicates(clusters, value.diagnostics()))
 }
 
 /// Takes a policy's `spread` table: the IPv4 and IPv6 prefix lengths of the networks whose clients all get
 /// the same nodes. Absent keys have their defaults.
-fn parse_spread(policy: &mut TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> SpreadPrefixLen {
-    let mut table = policy.take_table_or_default("spread", diagnostics);
-    let spread = SpreadPrefixLen {
-        ipv4: table.take_integer("ipv4", diagnostics),
-        ipv6: table.take_integer("ipv6", diagnostics),
-    };
-    table.finish(diagnostics);
+fn parse_spread(policy: &mut TableReader<'_>) -> SpreadPrefixLen {
+    let mut table = policy.take_table_or_default("spread");
+    let spread = SpreadPrefixLen { ipv4: table.take_integer("ipv4"), ipv6: table.take_integer("ipv6") };
+    table.finish();
     spread
 }
 
 /// Parses one rule of a steering policy: the clients it matches, the clusters they get in order of
 /// preference, and any percentage split of their traffic. Returns `None` only if `value` is not a table.
-fn parse_rule(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<RawRule> {
-    let mut table = value.parse_table("a rule", diagnostics)?;
+fn parse_rule(value: &ConfigValue<'_>) -> Option<RawRule> {
+    let mut table = value.parse_table("a rule")?;
     let span = table.span().clone();
     let mut rule = RawRule {
         span: span.clone(),
@@ -215,32 +205,32 @@ fn parse_rule(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Opt
         share: None,
     };
     if let Some(value) = table.take("from") {
-        parse_rule_match(&value, &mut rule, diagnostics);
+        parse_rule_match(&value, &mut rule);
     }
-    let mut take_order = |key: &'static str, diagnostics: &mut Vec<Diagnostic>| {
+    let mut take_order = |key: &'static str| {
         let value = table.take(key)?;
-        let (clusters, distance_groups) = parse_cluster_order(&value, diagnostics);
+        let (clusters, distance_groups) = parse_cluster_order(&value);
         rule.distance_groups = distance_groups;
         Some((value.key_span.clone(), clusters))
     };
-    let (prefer, only) = (take_order("prefer", diagnostics), take_order("only", diagnostics));
+    let (prefer, only) = (take_order("prefer"), take_order("only"));
     let raw_share = table.take("share");
-    rule.share = raw_share.as_ref().and_then(|value| parse_share(value, diagnostics));
+    rule.share = raw_share.as_ref().and_then(parse_share);
     rule.order = match (prefer, only) {
         (Some((_, prefer)), None) => RawClusterOrder::Prefer(prefer.value),
         (None, Some((_, only))) => RawClusterOrder::Only(only),
         (Some((prefer, _)), Some((only, _))) => {
             let diagnostic = Diagnostic::error(only, "a rule cannot have both `prefer` and `only`");
-            diagnostics.push(diagnostic.with_related(prefer, "`prefer` is set here"));
+            value.report(diagnostic.with_related(prefer, "`prefer` is set here"));
             RawClusterOrder::Invalid
         }
         (None, None) if raw_share.is_some() => RawClusterOrder::Prefer(Vec::new()),
         (None, None) => {
-            table.report_missing("prefer", diagnostics);
+            table.report_missing("prefer");
             RawClusterOrder::Invalid
         }
     };
-    table.finish(diagnostics);
+    table.finish();
     Some(rule)
 }
 
@@ -250,65 +240,57 @@ type SpannedKeys = Vec<SpannedValue<Arc<str>>>;
 /// Parses a rule's cluster preference order, such as `[["fra", "ams"], "iad"]`, in which the clusters of a
 /// nested list are ordered by distance. Returns the flattened list without duplicates, and the index ranges
 /// of the nested lists.
-fn parse_cluster_order(
-    value: &ConfigValue<'_>,
-    diagnostics: &mut Vec<Diagnostic>,
-) -> (SpannedValue<SpannedKeys>, Vec<Range<usize>>) {
+fn parse_cluster_order(value: &ConfigValue<'_>) -> (SpannedValue<SpannedKeys>, Vec<Range<usize>>) {
     let (mut keys, mut distance_groups) = (SpannedKeys::new(), Vec::new());
-    for element in value.parse_list(diagnostics) {
+    for element in value.parse_list() {
         if !element.is_list() {
-            keys.extend(element.parse_reference(diagnostics));
+            keys.extend(element.parse_reference());
             continue;
         }
-        let group = element.parse_list(diagnostics);
+        let group = element.parse_list();
         let first = keys.len();
-        keys.extend(group.iter().filter_map(|element| element.parse_reference(diagnostics)));
+        keys.extend(group.iter().filter_map(|element| element.parse_reference()));
         distance_groups.extend((keys.len() > first + 1).then_some(first..keys.len()));
     }
-    (value.with_span(reject_duplicates(keys, diagnostics)), distance_groups)
+    (value.with_span(reject_duplicates(keys, value.diagnostics())), distance_groups)
 }
 
 /// Parses a policy rule's `from` table, which selects the clients that the rule applies to, into `rule`.
 /// Warns if it is empty.
-fn parse_rule_match(value: &ConfigValue<'_>, rule: &mut RawRule, diagnostics: &mut Vec<Diagnostic>) {
-    let Some(mut table) = value.parse_table("`from`", diagnostics) else { return };
-    (rule.from, rule.prefixes) = parse_client_match(&mut table, diagnostics);
-    rule.prefix_file = table.take("prefix_file").and_then(|value| value.parse_path(diagnostics));
+fn parse_rule_match(value: &ConfigValue<'_>, rule: &mut RawRule) {
+    let Some(mut table) = value.parse_table("`from`") else { return };
+    (rule.from, rule.prefixes) = parse_client_match(&mut table);
+    rule.prefix_file = table.take("prefix_file").and_then(|value| value.parse_path());
     let span = table.span().clone();
     rule.is_catch_all = table.is_empty();
     if table.is_empty() {
         let diagnostic = Diagnostic::warning(span, "`from` is empty, so this rule matches all clients");
-        diagnostics.push(diagnostic.with_hint("remove `from` if the rule is meant to match all clients"));
+        value.report(diagnostic.with_hint("remove `from` if the rule is meant to match all clients"));
     }
-    table.finish(diagnostics);
+    table.finish();
 }
 
 /// Takes the keys that select clients (`continent`, `country`, `subdivision`, `asn` and `prefix`) from
 /// `table`. Returns the match, and its prefixes with their spans.
-pub(crate) fn parse_client_match(
-    table: &mut TableReader<'_>,
-    diagnostics: &mut Vec<Diagnostic>,
-) -> (ClientMatch, Vec<SpannedValue<Prefix>>) {
+pub(crate) fn parse_client_match(table: &mut TableReader<'_>) -> (ClientMatch, Vec<SpannedValue<Prefix>>) {
     /// Consumes the optional TOML list `key` from `table`, and parses each element with `read`, skipping
     /// invalid ones. Returns an empty list if the key is absent.
     fn parse_list<'d, T>(
         table: &mut TableReader<'d>,
         key: &'static str,
-        diagnostics: &mut Vec<Diagnostic>,
-        read: impl Fn(&ConfigValue<'d>, &mut Vec<Diagnostic>) -> Option<T>,
+        read: impl Fn(&ConfigValue<'d>) -> Option<T>,
     ) -> Vec<T> {
-        let elements = table.take(key).map(|value| value.parse_list(diagnostics)).unwrap_or_default();
-        elements.iter().filter_map(|element| read(element, diagnostics)).collect()
+        let elements = table.take(key).map(|value| value.parse_list()).unwrap_or_default();
+        elements.iter().filter_map(read).collect()
     }
-    let parse_spanned_prefix = |element: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>| {
-        networks::parse_prefix(element, diagnostics).map(|prefix| element.with_span(prefix))
-    };
-    let prefixes = parse_list(table, "prefix", diagnostics, parse_spanned_prefix);
+    let parse_spanned_prefix =
+        |element: &ConfigValue<'_>| networks::parse_prefix(element).map(|prefix| element.with_span(prefix));
+    let prefixes = parse_list(table, "prefix", parse_spanned_prefix);
     let from = ClientMatch {
-        continents: parse_list(table, "continent", diagnostics, geo_codes::parse_continent),
-        countries: parse_list(table, "country", diagnostics, geo_codes::parse_country),
-        subdivisions: parse_list(table, "subdivision", diagnostics, geo_codes::parse_subdivision),
-        asns: parse_list(table, "asn", diagnostics, geo_codes::parse_asn),
+        continents: parse_list(table, "continent", geo_codes::parse_continent),
+        countries: parse_list(table, "country", geo_codes::parse_country),
+        subdivisions: parse_list(table, "subdivision", geo_codes::parse_subdivision),
+        asns: parse_list(table, "asn", geo_codes::parse_asn),
         prefixes: prefixes.iter().map(|prefix| prefix.value).collect(),
     };
     (from, prefixes)

@@ -22,12 +22,13 @@ pub struct RawShare {
 
 /// Parses a table that splits the clients by percentage, such as `share = { own = 90, cdn-a = 10 }`. The
 /// percentages must add up to 100.
-pub(crate) fn parse_share(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<RawShare> {
+pub(crate) fn parse_share(value: &ConfigValue<'_>) -> Option<RawShare> {
+    let diagnostics = value.diagnostics();
     let start_index = diagnostics.len();
     let mut groups = Vec::new();
     let mut end = 0;
-    for entry in value.parse_entries(diagnostics) {
-        let Some(percent) = entry.parse_number(diagnostics) else { continue };
+    for entry in value.parse_entries() {
+        let Some(percent) = entry.parse_number() else { continue };
         let buckets = percent * 10.0;
         if (buckets - buckets.round()).abs() > 1e-6 {
             let diagnostic = entry.invalid_value_error("a multiple of 0.1");

@@ -4,9 +4,12 @@
 pub mod import_effect;
 mod redact;
 pub mod render;
+mod sink;
 
 use std::ops::Range;
 use std::sync::Arc;
+
+pub(crate) use self::sink::DiagnosticSink;
 
 use self::import_effect::ImportEffect;
 use crate::text::wording::redact_quoted_credentials;

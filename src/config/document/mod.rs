@@ -1,4 +1,5 @@
 //! Reads a TOML document key by key. The range and default of each value come from the schema ([`schema`]).
+//! Tables and values report their errors to the document's [`DiagnosticSink`].
 //!
 //! ```text
 //! parse_document(..) -> TableReader --take("listen")--> ConfigValue --parse_list(), parse_string()..-->
@@ -15,7 +16,7 @@ use std::sync::Arc;
 use toml::de::{DeTable, Error};
 
 use self::syntax::SyntaxReport;
-use crate::diagnostic::{Diagnostic, SourceFile, SourceSpan};
+use crate::diagnostic::{Diagnostic, DiagnosticSink, SourceFile, SourceSpan};
 use crate::schema;
 use crate::text::lines::LineIndex;
 use crate::text::wording::format_value;
@@ -42,13 +43,15 @@ pub(crate) fn parse_document<T>(
     schema: &schema::FileSchema,
     edition: Edition,
     diagnostics: &mut Vec<Diagnostic>,
-    visit: impl FnOnce(TableReader<'_>, &mut Vec<Diagnostic>) -> T,
+    visit: impl FnOnce(TableReader<'_>) -> T,
 ) -> (T, ParseStatus) {
     let (root, errors): (_, Vec<Error>) = DeTable::parse_recoverable(&source.text);
     let lines = LineIndex::new(&source.text);
     let syntax = SyntaxReport::new(source, &lines, root.get_ref(), &errors);
     let parse_status = if errors.is_empty() { ParseStatus::Complete } else { ParseStatus::Partial };
-    let document = DocumentContext { source, parse_status, edition, root_schema: schema.root };
+    let sink = DiagnosticSink::default();
+    let document =
+        DocumentContext { source, parse_status, edition, root_schema: schema.root, diagnostics: &sink };
     let table = TableReader::new(
         document,
         schema.root,
@@ -56,8 +59,7 @@ pub(crate) fn parse_document<T>(
         String::new(),
         document.source_span(0..0),
     );
-    let mut visit_diagnostics = Vec::new();
-    let result = visit(table, &mut visit_diagnostics);
+    let (result, mut visit_diagnostics) = sink.capture(|| visit(table));
     visit_diagnostics.retain(|diagnostic| {
         diagnostic
             .span
@@ -72,7 +74,7 @@ pub(crate) fn parse_document<T>(
 /// Removes duplicates from a list, and reports each as an error.
 pub(crate) fn reject_duplicates<T: Clone + Eq + Hash + ToString>(
     list: Vec<SpannedValue<T>>,
-    diagnostics: &mut Vec<Diagnostic>,
+    diagnostics: &DiagnosticSink,
 ) -> Vec<SpannedValue<T>> {
     let mut first_spans: HashMap<T, SourceSpan> = HashMap::new();
     let mut unique = Vec::new();
@@ -94,7 +96,7 @@ pub(crate) fn reject_duplicates<T: Clone + Eq + Hash + ToString>(
 pub(crate) fn reject_case_collisions<'k>(
     keys: impl Iterator<Item = &'k SpannedValue<Arc<str>>>,
     noun: &str,
-    diagnostics: &mut Vec<Diagnostic>,
+    diagnostics: &DiagnosticSink,
 ) {
     let mut seen: HashMap<String, &SpannedValue<Arc<str>>> = HashMap::new();
     for key in keys {
@@ -115,7 +117,7 @@ pub(crate) fn enforce_max_count(
     max: usize,
     plural_noun: &str,
     span: &SourceSpan,
-    diagnostics: &mut Vec<Diagnostic>,
+    diagnostics: &DiagnosticSink,
 ) {
     if count > max {
         diagnostics.push(Diagnostic::error(

@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use crate::diagnostic::{SourceFile, SourceSpan};
+use crate::diagnostic::{DiagnosticSink, SourceFile, SourceSpan};
 use crate::schema;
 use steerdns_core::base::edition::Edition;
 
@@ -40,6 +40,7 @@ pub(super) struct DocumentContext<'d> {
     pub(super) parse_status: ParseStatus,
     pub(super) edition: Edition,
     pub(super) root_schema: &'static schema::TableSchema,
+    pub(super) diagnostics: &'d DiagnosticSink,
 }
 
 impl DocumentContext<'_> {

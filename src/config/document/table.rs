@@ -8,7 +8,7 @@ use toml::de::{DeTable, DeValue};
 
 use super::spanned::{DocumentContext, ParseStatus, SpannedValue};
 use super::value::{ConfigValue, lookup_variant};
-use crate::diagnostic::{Diagnostic, SourceSpan};
+use crate::diagnostic::{Diagnostic, DiagnosticSink, SourceSpan};
 use crate::schema::{self, KeySchema, ValueType};
 use crate::text::duration;
 use crate::text::wording::{closest_match, format_list, format_value};
@@ -64,6 +64,14 @@ impl<'d> TableReader<'d> {
         &self.span
     }
 
+    pub(crate) fn diagnostics(&self) -> &'d DiagnosticSink {
+        self.document.diagnostics
+    }
+
+    pub(crate) fn report(&self, diagnostic: Diagnostic) {
+        self.diagnostics().push(diagnostic);
+    }
+
     pub(crate) fn edition(&self) -> Edition {
         self.document.edition
     }
@@ -105,21 +113,17 @@ impl<'d> TableReader<'d> {
     }
 
     /// Consumes a required key and returns its value. Reports an error if it is missing.
-    pub(crate) fn take_required(
-        &mut self,
-        name: &'static str,
-        diagnostics: &mut Vec<Diagnostic>,
-    ) -> Option<ConfigValue<'d>> {
+    pub(crate) fn take_required(&mut self, name: &'static str) -> Option<ConfigValue<'d>> {
         let value = self.take(name);
         if value.is_none() {
-            self.report_missing(name, diagnostics);
+            self.report_missing(name);
         }
         value
     }
 
     /// Reports an error that this TOML table lacks the required key `name`, unless the file has syntax errors
     /// that may hide the key.
-    pub(crate) fn report_missing(&self, name: &str, diagnostics: &mut Vec<Diagnostic>) {
+    pub(crate) fn report_missing(&self, name: &str) {
         if self.document.parse_status == ParseStatus::Partial {
             return;
         }
@@ -128,7 +132,7 @@ impl<'d> TableReader<'d> {
             title => format!("missing required key `{name}` in {title}"),
         };
         let hint = format!("for example, `{}`", self.key_schema(name).example());
-        diagnostics.push(Diagnostic::error(self.span.clone(), message).with_hint(hint));
+        self.report(Diagnostic::error(self.span.clone(), message).with_hint(hint));
     }
 
     /// Returns the schema's default for the key `name`, converted by `parse`. Panics if there is no valid
@@ -140,14 +144,9 @@ impl<'d> TableReader<'d> {
 
     /// Consumes the TOML key `name` as a non-empty string. Returns the schema's default if the key is absent
     /// or invalid.
-    pub(crate) fn take_string(
-        &mut self,
-        name: &'static str,
-        diagnostics: &mut Vec<Diagnostic>,
-    ) -> SpannedValue<&'d str> {
-        let explicit = self
-            .take(name)
-            .and_then(|value| Some(value.with_span(value.parse_non_empty_string(diagnostics)?)));
+    pub(crate) fn take_string(&mut self, name: &'static str) -> SpannedValue<&'d str> {
+        let explicit =
+            self.take(name).and_then(|value| Some(value.with_span(value.parse_non_empty_string()?)));
         explicit.unwrap_or_else(|| SpannedValue {
             value: self.default_value(name, Some),
             span: self.span.clone(),
@@ -156,19 +155,15 @@ impl<'d> TableReader<'d> {
 
     /// Consumes the TOML key `name` as a boolean. Returns the schema's default if the key is absent or
     /// invalid.
-    pub(crate) fn take_bool(&mut self, name: &'static str, diagnostics: &mut Vec<Diagnostic>) -> bool {
-        let explicit = self.take(name).and_then(|value| value.parse_bool(diagnostics));
+    pub(crate) fn take_bool(&mut self, name: &'static str) -> bool {
+        let explicit = self.take(name).and_then(|value| value.parse_bool());
         explicit.unwrap_or_else(|| self.default_value(name, |default| default.parse().ok()))
     }
 
     /// Consumes the TOML key `name` as an integer. Returns the schema's default if the key is absent or
     /// invalid.
-    pub(crate) fn take_integer<T: TryFrom<i64>>(
-        &mut self,
-        name: &'static str,
-        diagnostics: &mut Vec<Diagnostic>,
-    ) -> T {
-        let explicit = self.take(name).and_then(|value| value.parse_integer(diagnostics));
+    pub(crate) fn take_integer<T: TryFrom<i64>>(&mut self, name: &'static str) -> T {
+        let explicit = self.take(name).and_then(|value| value.parse_integer());
         explicit.unwrap_or_else(|| {
             self.default_value(name, |default| default.parse::<i64>().ok()?.try_into().ok())
         })
@@ -176,31 +171,22 @@ impl<'d> TableReader<'d> {
 
     /// Consumes the TOML key `name` as a number. Returns the schema's default if the key is absent or
     /// invalid.
-    pub(crate) fn take_number(&mut self, name: &'static str, diagnostics: &mut Vec<Diagnostic>) -> f64 {
-        let explicit = self.take(name).and_then(|value| value.parse_number(diagnostics));
+    pub(crate) fn take_number(&mut self, name: &'static str) -> f64 {
+        let explicit = self.take(name).and_then(|value| value.parse_number());
         explicit.unwrap_or_else(|| self.default_value(name, |default| default.parse().ok()))
     }
 
     /// Consumes the TOML key `name` as a duration. Returns the schema's default if the key is absent or
     /// invalid.
-    pub(crate) fn take_duration(
-        &mut self,
-        name: &'static str,
-        diagnostics: &mut Vec<Diagnostic>,
-    ) -> Duration {
-        let explicit = self.take(name).and_then(|value| value.parse_duration(diagnostics));
+    pub(crate) fn take_duration(&mut self, name: &'static str) -> Duration {
+        let explicit = self.take(name).and_then(|value| value.parse_duration());
         explicit.unwrap_or_else(|| self.default_value(name, duration::parse_duration))
     }
 
     /// Consumes the TOML key `name`, whose value is one of the keywords in `variants`, and returns the
     /// matching variant. Returns the schema's default if the key is absent or invalid.
-    pub(crate) fn take_enum<T: Copy>(
-        &mut self,
-        name: &'static str,
-        variants: &[(&'static str, T)],
-        diagnostics: &mut Vec<Diagnostic>,
-    ) -> T {
-        let explicit = self.take(name).and_then(|value| value.parse_enum(variants, diagnostics));
+    pub(crate) fn take_enum<T: Copy>(&mut self, name: &'static str, variants: &[(&'static str, T)]) -> T {
+        let explicit = self.take(name).and_then(|value| value.parse_enum(variants));
         explicit
             .unwrap_or_else(|| self.default_value(name, |default| Some(lookup_variant(default, variants))))
     }
@@ -208,13 +194,9 @@ impl<'d> TableReader<'d> {
     /// Consumes the table's required `kind` key, such as a health check's type, and returns the matching
     /// entry of `variants`. The kind determines which other keys are allowed. Reports an error and returns
     /// `None` if it is missing or invalid.
-    pub(crate) fn take_kind<T: Copy>(
-        &mut self,
-        variants: &[(&'static str, T)],
-        diagnostics: &mut Vec<Diagnostic>,
-    ) -> Option<T> {
-        let value = self.take_required("kind", diagnostics)?;
-        let variant = value.parse_enum(variants, diagnostics)?;
+    pub(crate) fn take_kind<T: Copy>(&mut self, variants: &[(&'static str, T)]) -> Option<T> {
+        let value = self.take_required("kind")?;
+        let variant = value.parse_enum(variants)?;
         self.kind =
             variants.iter().map(|(keyword, _)| *keyword).find(|keyword| value.as_str() == Some(keyword));
         Some(variant)
@@ -222,43 +204,25 @@ impl<'d> TableReader<'d> {
 
     /// Consumes the nested TOML table `name`, and returns a reader for it, which diagnostics call `title`.
     /// Returns `None` if it is absent or, with an error, if it is not a table.
-    pub(crate) fn take_table(
-        &mut self,
-        name: &'static str,
-        title: &str,
-        diagnostics: &mut Vec<Diagnostic>,
-    ) -> Option<TableReader<'d>> {
-        self.take(name)?.parse_table(title, diagnostics)
+    pub(crate) fn take_table(&mut self, name: &'static str, title: &str) -> Option<TableReader<'d>> {
+        self.take(name)?.parse_table(title)
     }
 
     /// Takes the section `[name]` of steerdns.toml. Returns an empty table if it is absent.
-    pub(crate) fn take_section(
-        &mut self,
-        name: &'static str,
-        diagnostics: &mut Vec<Diagnostic>,
-    ) -> TableReader<'d> {
-        self.take_titled_table_or_default(name, format!("`[{name}]`"), diagnostics)
+    pub(crate) fn take_section(&mut self, name: &'static str) -> TableReader<'d> {
+        self.take_titled_table_or_default(name, format!("`[{name}]`"))
     }
 
     /// Consumes the nested TOML table `name`, and returns a reader for it, which diagnostics call by that
     /// name. If it is absent, returns an empty table in which every key has its default.
-    pub(crate) fn take_table_or_default(
-        &mut self,
-        name: &'static str,
-        diagnostics: &mut Vec<Diagnostic>,
-    ) -> TableReader<'d> {
-        self.take_titled_table_or_default(name, format!("`{name}`"), diagnostics)
+    pub(crate) fn take_table_or_default(&mut self, name: &'static str) -> TableReader<'d> {
+        self.take_titled_table_or_default(name, format!("`{name}`"))
     }
 
     /// Consumes the nested TOML table `name`, and returns a reader for it, which diagnostics call `title`. If
     /// it is absent, returns an empty table in which every key has its default.
-    fn take_titled_table_or_default(
-        &mut self,
-        name: &'static str,
-        title: String,
-        diagnostics: &mut Vec<Diagnostic>,
-    ) -> TableReader<'d> {
-        let explicit = self.take_table(name, &title, diagnostics);
+    fn take_titled_table_or_default(&mut self, name: &'static str, title: String) -> TableReader<'d> {
+        let explicit = self.take_table(name, &title);
         explicit.unwrap_or_else(|| {
             TableReader::new(
                 self.document,
@@ -275,11 +239,10 @@ impl<'d> TableReader<'d> {
     pub(crate) fn take_named_entries<T>(
         &mut self,
         name: &'static str,
-        diagnostics: &mut Vec<Diagnostic>,
-        parse: impl Fn(&ConfigValue<'d>, &mut Vec<Diagnostic>) -> Option<T>,
+        parse: impl Fn(&ConfigValue<'d>) -> Option<T>,
     ) -> Vec<T> {
-        let entries = self.take(name).map(|value| value.parse_entries(diagnostics)).unwrap_or_default();
-        entries.iter().filter_map(|value| parse(value, diagnostics)).collect()
+        let entries = self.take(name).map(|value| value.parse_entries()).unwrap_or_default();
+        entries.iter().filter_map(parse).collect()
     }
 
     /// Returns the span of the first key that has not been taken yet and that the schema `other` defines.
@@ -303,23 +266,16 @@ impl<'d> TableReader<'d> {
     }
 
     /// If the key `name` is present, consumes it and reports an error with `message` and `hint`.
-    pub(crate) fn reject_key(
-        &mut self,
-        name: &str,
-        message: &str,
-        hint: &str,
-        diagnostics: &mut Vec<Diagnostic>,
-    ) {
+    pub(crate) fn reject_key(&mut self, name: &str, message: &str, hint: &str) {
         if let Some(index) = self.remaining.iter().position(|(key, _)| key.get_ref() == name) {
             let (key, _) = self.remaining.remove(index);
-            diagnostics
-                .push(Diagnostic::error(self.document.source_span(key.span()), message).with_hint(hint));
+            self.report(Diagnostic::error(self.document.source_span(key.span()), message).with_hint(hint));
         }
     }
 
     /// Finishes reading this TOML table, and reports an error for each key that the parser has not consumed:
     /// it is unknown, or not valid for the table's `kind`.
-    pub(crate) fn finish(self, diagnostics: &mut Vec<Diagnostic>) {
+    pub(crate) fn finish(self) {
         let has_kinds = self.schema.all_keys().any(|key| key.name == "kind");
         let mut known_keys: Vec<&str> = self.schema.keys_for_kind(self.kind).map(|key| key.name).collect();
         known_keys.dedup();
@@ -340,7 +296,7 @@ impl<'d> TableReader<'d> {
                     let noun = self.title.split(' ').next().unwrap_or_default();
                     let message = format!("key `{name}` is not valid for a {noun} of kind `{kind}`");
                     let hint = format!("`{name}` requires kind {}", format_list(&kinds, "or"));
-                    diagnostics.push(Diagnostic::error(span, message).with_hint(hint));
+                    self.report(Diagnostic::error(span, message).with_hint(hint));
                     continue;
                 }
                 _ => {}
@@ -349,7 +305,7 @@ impl<'d> TableReader<'d> {
                 if self.title.is_empty() { String::new() } else { format!(" in {}", self.title) };
             let diagnostic =
                 Diagnostic::error(span, format!("unknown key `{}`{title_suffix}", format_value(name)));
-            diagnostics.push(
+            self.report(
                 if !self.title.is_empty() && self.document.root_schema.all_keys().any(|key| key.name == name)
                 {
                     diagnostic.with_hint("move this key to the top of the file, above the first `[table]`")
@@ -387,13 +343,9 @@ fn table_schema(value_type: &'static ValueType) -> &'static schema::TableSchema 
 
 impl<'d> ConfigValue<'d> {
     /// Returns a reader for this value, which must be a table. `title` names it in diagnostics.
-    pub(crate) fn parse_table(
-        &self,
-        title: impl Into<String>,
-        diagnostics: &mut Vec<Diagnostic>,
-    ) -> Option<TableReader<'d>> {
+    pub(crate) fn parse_table(&self, title: impl Into<String>) -> Option<TableReader<'d>> {
         let Some(table) = self.value.as_table() else {
-            self.report_type_mismatch("a table", None, diagnostics);
+            self.report_type_mismatch("a table", None);
             return None;
         };
         // Diagnostics point to the key of a table with a header, and to the braces of an inline table.
@@ -405,12 +357,8 @@ impl<'d> ConfigValue<'d> {
     /// Returns a reader for this value, a TOML table whose key the user chose, such as `[cluster.fra]`.
     /// `noun` says in diagnostics what it defines, such as "cluster". Reports an error and returns `None` if
     /// it is not a table.
-    pub(crate) fn parse_named_table(
-        &self,
-        noun: &str,
-        diagnostics: &mut Vec<Diagnostic>,
-    ) -> Option<TableReader<'d>> {
-        self.parse_table(format!("{noun} `{}`", format_value(self.key)), diagnostics)
+    pub(crate) fn parse_named_table(&self, noun: &str) -> Option<TableReader<'d>> {
+        self.parse_table(format!("{noun} `{}`", format_value(self.key)))
     }
 
     /// Returns a reader for an empty TOML table, in which every key has its default, to use when this value
@@ -421,13 +369,13 @@ impl<'d> ConfigValue<'d> {
 
     /// Returns the entries of a TOML table whose keys the user chooses, such as cluster names, in file order.
     /// Reports an error and returns an empty list if the value is not a table.
-    pub(crate) fn parse_entries(&self, diagnostics: &mut Vec<Diagnostic>) -> Vec<ConfigValue<'d>> {
+    pub(crate) fn parse_entries(&self) -> Vec<ConfigValue<'d>> {
         let element = self.select_type(|value_type| match value_type {
             ValueType::Map(_, element) => Some(*element),
             _ => None,
         });
         let Some(table) = self.value.as_table() else {
-            self.report_type_mismatch("a table", None, diagnostics);
+            self.report_type_mismatch("a table", None);
             return Vec::new();
         };
         let value = |(key, value): TomlEntry<'d>| ConfigValue::new(self.document, key, value, element);

@@ -10,7 +10,7 @@ use toml::de::DeValue;
 
 use super::paths::resolve_relative_path;
 use super::spanned::{DocumentContext, SpannedValue};
-use crate::diagnostic::{Diagnostic, SourceSpan};
+use crate::diagnostic::{Diagnostic, DiagnosticSink, SourceSpan};
 use crate::schema::ValueType;
 use crate::text::duration;
 use crate::text::wording::{
@@ -55,13 +55,16 @@ impl<'d> ConfigValue<'d> {
         self.value_type.alternatives().iter().find_map(select).expect(SCHEMA_MISMATCH)
     }
 
+    pub(crate) fn diagnostics(&self) -> &'d DiagnosticSink {
+        self.document.diagnostics
+    }
+
+    pub(crate) fn report(&self, diagnostic: Diagnostic) {
+        self.diagnostics().push(diagnostic);
+    }
+
     /// Reports that the value has the wrong TOML type. `expected` describes the right one.
-    pub(super) fn report_type_mismatch(
-        &self,
-        expected: &str,
-        hint: Option<String>,
-        diagnostics: &mut Vec<Diagnostic>,
-    ) {
+    pub(super) fn report_type_mismatch(&self, expected: &str, hint: Option<String>) {
         let actual = match self.value {
             DeValue::String(_) => "a string",
             DeValue::Integer(_) => "an integer",
@@ -75,7 +78,7 @@ impl<'d> ConfigValue<'d> {
             self.span.clone(),
             format!("`{}` must be {expected}, but is {actual}", format_value(self.key)),
         );
-        diagnostics.push(Diagnostic { hint, ..diagnostic });
+        self.report(Diagnostic { hint, ..diagnostic });
     }
 
     /// Returns whether the schema says that this value, or part of it, may be a secret, which diagnostics
@@ -144,26 +147,31 @@ impl<'d> ConfigValue<'d> {
         self.value.is_table()
     }
 
+    /// Returns the number of keys in this table, or 0 if the value is not a table.
+    pub(crate) fn entry_count(&self) -> usize {
+        self.value.as_table().map_or(0, |table| table.len())
+    }
+
     /// Parses a string that has no control characters.
-    pub(crate) fn parse_string(&self, diagnostics: &mut Vec<Diagnostic>) -> Option<&'d str> {
+    pub(crate) fn parse_string(&self) -> Option<&'d str> {
         let Some(text) = self.as_str() else {
             let hint = (self.value.is_integer() || self.value.is_float())
                 .then(|| format!("use `{} = \"{}\"`", self.key, self.format_redacted()));
-            self.report_type_mismatch("a string", hint, diagnostics);
+            self.report_type_mismatch("a string", hint);
             return None;
         };
         if text.chars().any(char::is_control) {
-            diagnostics.push(self.invalid_value_error("a string without control characters"));
+            self.report(self.invalid_value_error("a string without control characters"));
             return None;
         }
         Some(text)
     }
 
     /// Parses a non-empty string that has no control characters.
-    pub(crate) fn parse_non_empty_string(&self, diagnostics: &mut Vec<Diagnostic>) -> Option<&'d str> {
-        let text = self.parse_string(diagnostics)?;
+    pub(crate) fn parse_non_empty_string(&self) -> Option<&'d str> {
+        let text = self.parse_string()?;
         if text.is_empty() {
-            diagnostics.push(Diagnostic::error(
+            self.report(Diagnostic::error(
                 self.span.clone(),
                 format!("`{}` must not be empty", format_value(self.key)),
             ));
@@ -173,7 +181,7 @@ impl<'d> ConfigValue<'d> {
     }
 
     /// Parses an integer within the schema's range.
-    pub(crate) fn parse_integer<T: TryFrom<i64>>(&self, diagnostics: &mut Vec<Diagnostic>) -> Option<T> {
+    pub(crate) fn parse_integer<T: TryFrom<i64>>(&self) -> Option<T> {
         let (min, max) = self.select_type(|value_type| match value_type {
             ValueType::Integer(min, max) => Some((*min, *max)),
             _ => None,
@@ -182,18 +190,18 @@ impl<'d> ConfigValue<'d> {
         if !self.value.is_integer() {
             let digits = self.as_str().filter(|text| text.parse::<i64>().is_ok());
             let hint = digits.map(|digits| format!("use `{} = {digits}`, without quotes", self.key));
-            self.report_type_mismatch(&expected, hint, diagnostics);
+            self.report_type_mismatch(&expected, hint);
             return None;
         }
         let in_range = self.as_integer().filter(|integer| (min..=max).contains(integer));
         if in_range.is_none() {
-            diagnostics.push(self.invalid_value_error(&expected));
+            self.report(self.invalid_value_error(&expected));
         }
         in_range.and_then(|integer| integer.try_into().ok())
     }
 
     /// Parses a finite number within the schema's range.
-    pub(crate) fn parse_number(&self, diagnostics: &mut Vec<Diagnostic>) -> Option<f64> {
+    pub(crate) fn parse_number(&self) -> Option<f64> {
         let value_type =
             self.select_type(|value_type| matches!(value_type, ValueType::Number(..)).then_some(value_type));
         let ValueType::Number(min, max, excluded) = value_type else { return None };
@@ -203,12 +211,12 @@ impl<'d> ConfigValue<'d> {
             _ => {
                 let digits = self.as_str().filter(|text| text.parse::<f64>().is_ok());
                 let hint = digits.map(|digits| format!("use `{digits}`, without quotes"));
-                self.report_type_mismatch("a number", hint, diagnostics);
+                self.report_type_mismatch("a number", hint);
                 return None;
             }
         };
         let Some(number) = number.filter(|number: &f64| number.is_finite()) else {
-            diagnostics.push(self.invalid_value_error("a finite number"));
+            self.report(self.invalid_value_error("a finite number"));
             return None;
         };
         let is_in_range = (*min..=*max).contains(&number) && !excluded.contains(&number);
@@ -221,24 +229,24 @@ impl<'d> ConfigValue<'d> {
             });
             let is_percent = *max == 1.0 && (2.0..=100.0).contains(&number);
             let hint = is_percent.then(|| format!("for {number}%, use `{}`", number / 100.0));
-            diagnostics.push(Diagnostic { hint, ..diagnostic });
+            self.report(Diagnostic { hint, ..diagnostic });
         }
         is_in_range.then_some(number)
     }
 
     /// Parses a boolean.
-    pub(crate) fn parse_bool(&self, diagnostics: &mut Vec<Diagnostic>) -> Option<bool> {
+    pub(crate) fn parse_bool(&self) -> Option<bool> {
         let boolean = self.value.as_bool();
         if boolean.is_none() {
             let keyword = self.as_str().filter(|text| ["true", "false"].contains(text));
             let hint = keyword.map(|keyword| format!("use `{} = {keyword}`, without quotes", self.key));
-            self.report_type_mismatch("`true` or `false`", hint, diagnostics);
+            self.report_type_mismatch("`true` or `false`", hint);
         }
         boolean
     }
 
     /// Parses a duration within the schema's range.
-    pub(crate) fn parse_duration(&self, diagnostics: &mut Vec<Diagnostic>) -> Option<Duration> {
+    pub(crate) fn parse_duration(&self) -> Option<Duration> {
         let (min, max) = self.select_type(|value_type| match value_type {
             ValueType::Duration(min, max) => Some((*min, *max)),
             _ => None,
@@ -251,7 +259,7 @@ impl<'d> ConfigValue<'d> {
                     self.format_redacted()
                 )
             });
-            self.report_type_mismatch("a duration string", hint, diagnostics);
+            self.report_type_mismatch("a duration string", hint);
             return None;
         };
         let Some(parsed) = duration::parse_duration(text) else {
@@ -263,44 +271,39 @@ impl<'d> ConfigValue<'d> {
                  millisecond are not allowed"
                     .into()
             };
-            diagnostics
-                .push(self.invalid_value_error(&format!("a duration from {min} to {max}")).with_hint(hint));
+            self.report(self.invalid_value_error(&format!("a duration from {min} to {max}")).with_hint(hint));
             return None;
         };
         let [min_duration, max_duration] =
             [min, max].map(|end| duration::parse_duration(end).expect(SCHEMA_MISMATCH));
         let is_in_range = (min_duration..=max_duration).contains(&parsed);
         if !is_in_range {
-            diagnostics.push(self.invalid_value_error(&format!("a duration from {min} to {max}")));
+            self.report(self.invalid_value_error(&format!("a duration from {min} to {max}")));
         }
         is_in_range.then_some(parsed)
     }
 
     /// Parses one of the keywords that the schema allows, and maps it through `variants`.
-    pub(crate) fn parse_enum<T: Copy>(
-        &self,
-        variants: &[(&'static str, T)],
-        diagnostics: &mut Vec<Diagnostic>,
-    ) -> Option<T> {
+    pub(crate) fn parse_enum<T: Copy>(&self, variants: &[(&'static str, T)]) -> Option<T> {
         let keywords = self.select_type(|value_type| match value_type {
             ValueType::Enum(keywords) => Some(*keywords),
             _ => None,
         });
         let Some(text) = self.as_str() else {
-            self.report_type_mismatch(&format_list(keywords, "or"), None, diagnostics);
+            self.report_type_mismatch(&format_list(keywords, "or"), None);
             return None;
         };
         if !keywords.contains(&text) {
             let suggestion = closest_match(text, keywords.iter().copied());
             let hint = suggestion.map(|suggestion| format!("did you mean `{suggestion}`?"));
-            diagnostics.push(Diagnostic { hint, ..self.invalid_value_error(&format_list(keywords, "or")) });
+            self.report(Diagnostic { hint, ..self.invalid_value_error(&format_list(keywords, "or")) });
             return None;
         }
         Some(lookup_variant(text, variants))
     }
 
     /// Returns the elements of a list. Reports an empty list if the schema requires elements.
-    pub(crate) fn parse_list(&self, diagnostics: &mut Vec<Diagnostic>) -> Vec<ConfigValue<'d>> {
+    pub(crate) fn parse_list(&self) -> Vec<ConfigValue<'d>> {
         let (value_type, example, is_non_empty) = self.select_type(|value_type| match value_type {
             ValueType::List(element) => Some((*element, element.example(), false)),
             ValueType::NonEmptyList(element) => Some((*element, element.example(), true)),
@@ -311,11 +314,7 @@ impl<'d> ConfigValue<'d> {
             let is_element_type = matches!(self.value, DeValue::String(_)) == example.starts_with('"');
             let suggested_element =
                 if is_element_type && !self.is_table() { self.redacted_source() } else { example };
-            self.report_type_mismatch(
-                "a list",
-                Some(format!("use `{} = [{suggested_element}]`", self.key)),
-                diagnostics,
-            );
+            self.report_type_mismatch("a list", Some(format!("use `{} = [{suggested_element}]`", self.key)));
             // Treat a single value of the right type as the only element, so that its own errors are reported
             // in the same run.
             return if is_element_type && !self.is_table() {
@@ -325,7 +324,7 @@ impl<'d> ConfigValue<'d> {
             };
         };
         if is_non_empty && elements.is_empty() {
-            diagnostics.push(Diagnostic::error(
+            self.report(Diagnostic::error(
                 self.span.clone(),
                 format!("`{}` must not be an empty list", format_value(self.key)),
             ));
@@ -339,39 +338,32 @@ impl<'d> ConfigValue<'d> {
 
     /// Returns this value's TOML key, such as `fra` in `[cluster.fra]`, and reports an error unless it is a
     /// single DNS label of letters, digits and hyphens. `noun` is what it names, such as "cluster".
-    pub(crate) fn parse_key_as_label(
-        &self,
-        noun: &str,
-        diagnostics: &mut Vec<Diagnostic>,
-    ) -> SpannedValue<Arc<str>> {
+    pub(crate) fn parse_key_as_label(&self, noun: &str) -> SpannedValue<Arc<str>> {
         if let Some(problem) = invalid_key_reason(self.key) {
             let message = format!("{noun} name `{}` {problem}", format_value(self.key));
-            diagnostics.push(Diagnostic::error(self.key_span.clone(), message).with_hint(LABEL_HINT));
+            self.report(Diagnostic::error(self.key_span.clone(), message).with_hint(LABEL_HINT));
         }
         SpannedValue { value: self.key.into(), span: self.key_span.clone() }
     }
 
     /// Parses a string, and reports an error unless it is a single DNS label of letters, digits and hyphens.
-    pub(crate) fn parse_label(&self, diagnostics: &mut Vec<Diagnostic>) -> Option<SpannedValue<Arc<str>>> {
-        let text = self.parse_string(diagnostics)?;
+    pub(crate) fn parse_label(&self) -> Option<SpannedValue<Arc<str>>> {
+        let text = self.parse_string()?;
         if let Some(problem) = invalid_key_reason(text) {
             let message = format!("`{}` value `{}` {problem}", format_value(self.key), format_value(text));
-            diagnostics.push(Diagnostic::error(self.span.clone(), message).with_hint(LABEL_HINT));
+            self.report(Diagnostic::error(self.span.clone(), message).with_hint(LABEL_HINT));
         }
         Some(self.with_span(text.into()))
     }
 
     /// Parses the name of something defined elsewhere, such as a check or a cluster.
-    pub(crate) fn parse_reference(
-        &self,
-        diagnostics: &mut Vec<Diagnostic>,
-    ) -> Option<SpannedValue<Arc<str>>> {
-        self.parse_non_empty_string(diagnostics).map(|text| self.with_span(text.into()))
+    pub(crate) fn parse_reference(&self) -> Option<SpannedValue<Arc<str>>> {
+        self.parse_non_empty_string().map(|text| self.with_span(text.into()))
     }
 
     /// Parses a path, and resolves it relative to the document's directory.
-    pub(crate) fn parse_path(&self, diagnostics: &mut Vec<Diagnostic>) -> Option<SpannedValue<PathBuf>> {
-        let text = self.parse_non_empty_string(diagnostics)?;
+    pub(crate) fn parse_path(&self) -> Option<SpannedValue<PathBuf>> {
+        let text = self.parse_non_empty_string()?;
         Some(self.with_span(resolve_relative_path(&self.document.source.path, text)))
     }
 

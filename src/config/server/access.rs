@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use crate::diagnostic::{Diagnostic, SourceSpan};
+use crate::diagnostic::SourceSpan;
 use crate::document::{ConfigValue, SpannedValue, TableReader};
 use steerdns_core::authority::plan::access::AdminRole;
 
@@ -29,28 +29,22 @@ pub struct RawAdminToken {
 
 /// Parses the admin API's access control from the `[admin]` table: whether reading requires a token (`read`),
 /// and the token files with their roles (`push_token_file` and `token`).
-pub(super) fn parse_admin_access(
-    table: &mut TableReader<'_>,
-    diagnostics: &mut Vec<Diagnostic>,
-) -> RawAdminAccess {
+pub(super) fn parse_admin_access(table: &mut TableReader<'_>) -> RawAdminAccess {
     let read = table.peek("read");
-    let read_requires_token = table.take_enum("read", &[("anyone", false), ("token", true)], diagnostics);
-    let push = table.take("push_token_file").and_then(|value| value.parse_path(diagnostics));
+    let read_requires_token = table.take_enum("read", &[("anyone", false), ("token", true)]);
+    let push = table.take("push_token_file").and_then(|value| value.parse_path());
     let push = push.map(|file| RawAdminToken { name: "push_token_file".into(), role: AdminRole::Push, file });
-    let tokens =
-        push.into_iter().chain(table.take_named_entries("token", diagnostics, parse_admin_token)).collect();
+    let tokens = push.into_iter().chain(table.take_named_entries("token", parse_admin_token)).collect();
     RawAdminAccess { tokens, read_auth_span: read.filter(|_| read_requires_token).map(|value| value.span) }
 }
 
 /// Parses a named admin token's `file` and `role`, without reading the file. Returns `None` if either is
 /// missing or invalid.
-fn parse_admin_token(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<RawAdminToken> {
-    let name = value.parse_key_as_label("token", diagnostics).value;
-    let mut table = value.parse_named_table("token", diagnostics)?;
-    let file = table.take_required("file", diagnostics).and_then(|value| value.parse_path(diagnostics));
-    let role = table
-        .take_required("role", diagnostics)
-        .and_then(|value| value.parse_enum(&AdminRole::NAMES, diagnostics));
-    table.finish(diagnostics);
+fn parse_admin_token(value: &ConfigValue<'_>) -> Option<RawAdminToken> {
+    let name = value.parse_key_as_label("token").value;
+    let mut table = value.parse_named_table("token")?;
+    let file = table.take_required("file").and_then(|value| value.parse_path());
+    let role = table.take_required("role").and_then(|value| value.parse_enum(&AdminRole::NAMES));
+    table.finish();
     Some(RawAdminToken { name, role: role?, file: file? })
 }

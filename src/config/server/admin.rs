@@ -26,16 +26,15 @@ pub(super) fn parse_admin(
     mut table: TableReader<'_>,
     dns_listen: &[SpannedValue<SocketAddr>],
     access: &mut RawAdminAccess,
-    diagnostics: &mut Vec<Diagnostic>,
 ) -> Option<AdminConfig> {
-    let value = table.take_required("listen", diagnostics);
-    let allowed_hosts = table.take("names").map(|value| value.parse_list(diagnostics));
-    let allowed_hosts =
-        allowed_hosts.iter().flatten().filter_map(|value| parse_host_name(value, diagnostics)).collect();
-    *access = parse_admin_access(&mut table, diagnostics);
-    table.finish(diagnostics);
+    let diagnostics = table.diagnostics();
+    let value = table.take_required("listen");
+    let allowed_hosts = table.take("names").map(|value| value.parse_list());
+    let allowed_hosts = allowed_hosts.iter().flatten().filter_map(parse_host_name).collect();
+    *access = parse_admin_access(&mut table);
+    table.finish();
     let value = value?;
-    let address = parse_listen_address(&value, diagnostics)?;
+    let address = parse_listen_address(&value)?;
     if let Some(conflict) = dns_listen.iter().find(|socket| socket.value == address && address.port() != 0) {
         let message = format!("admin address `{address}` is already used for DNS queries");
         diagnostics.push(
@@ -59,11 +58,11 @@ pub(super) fn parse_admin(
 }
 
 /// Parses a host name without a port, and lowercases it.
-fn parse_host_name(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<String> {
-    let text = value.parse_non_empty_string(diagnostics)?;
+fn parse_host_name(value: &ConfigValue<'_>) -> Option<String> {
+    let text = value.parse_non_empty_string()?;
     let name = text.strip_suffix('.').unwrap_or(text);
     if name.split('.').any(|label| invalid_key_reason(label).is_some()) {
-        diagnostics.push(
+        value.report(
             value
                 .invalid_value_error("a hostname")
                 .with_hint("use a name without a port, such as `ns1.example.com`"),

@@ -73,47 +73,41 @@ impl RawEvictionHook {
 
 /// Parses the `[evict.…]` tables in `root`, the top level of steerdns.toml. Each defines a webhook or program
 /// that disconnects the clients of a node.
-pub(super) fn parse_hooks(
-    root: &mut TableReader<'_>,
-    diagnostics: &mut Vec<Diagnostic>,
-) -> Vec<RawEvictionHook> {
+pub(super) fn parse_hooks(root: &mut TableReader<'_>) -> Vec<RawEvictionHook> {
     if let Some(hooks) = root.peek("evict") {
-        let count = hooks.parse_entries(&mut Vec::new()).len();
-        enforce_max_count(count, HOOKS_MAX, "eviction hooks", &hooks.key_span, diagnostics);
+        let count = hooks.entry_count();
+        enforce_max_count(count, HOOKS_MAX, "eviction hooks", &hooks.key_span, root.diagnostics());
     }
-    root.take_named_entries("evict", diagnostics, parse_hook)
+    root.take_named_entries("evict", parse_hook)
 }
 
 /// Parses one `[evict.…]` table, which defines a webhook or program that disconnects the clients of a node.
 /// Returns `None` if its delivery settings are invalid.
-fn parse_hook(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<RawEvictionHook> {
-    let name = value.parse_key_as_label("hook", diagnostics).value;
-    let mut table = value.parse_named_table("hook", diagnostics)?;
-    let kind = table.take_kind(&KINDS, diagnostics);
+fn parse_hook(value: &ConfigValue<'_>) -> Option<RawEvictionHook> {
+    let name = value.parse_key_as_label("hook").value;
+    let mut table = value.parse_named_table("hook")?;
+    let kind = table.take_kind(&KINDS);
     let [causes, clusters, services] = ["causes", "clusters", "services"]
-        .map(|key| table.take(key).map(|value| value.parse_list(diagnostics)).unwrap_or_default());
+        .map(|key| table.take(key).map(|value| value.parse_list()).unwrap_or_default());
     let causes = if causes.is_empty() {
         EvictionCause::ALL.iter().map(|(_, cause)| *cause).collect()
     } else {
-        causes.iter().filter_map(|value| value.parse_enum(&EvictionCause::ALL, diagnostics)).collect()
+        causes.iter().filter_map(|value| value.parse_enum(&EvictionCause::ALL)).collect()
     };
-    let clusters = clusters.iter().filter_map(|value| value.parse_reference(diagnostics)).collect();
-    let services = services.iter().filter_map(|value| parse_service_name(value, diagnostics)).collect();
-    let delay = table.take_duration("delay", diagnostics);
-    let max_per_minute = table.take_integer("max_per_minute", diagnostics);
-    let delivery = parse_delivery(table, kind, &HOOK_BODY, diagnostics)?;
+    let clusters = clusters.iter().filter_map(|value| value.parse_reference()).collect();
+    let services = services.iter().filter_map(parse_service_name).collect();
+    let delay = table.take_duration("delay");
+    let max_per_minute = table.take_integer("max_per_minute");
+    let delivery = parse_delivery(table, kind, &HOOK_BODY)?;
     Some(RawEvictionHook { name, causes, clusters, services, delay, max_per_minute, delivery })
 }
 
 /// Parses a configuration string as the fully qualified DNS name of a service, such as
 /// `play.live.example.com`, with or without the final dot. Reports an invalid name and returns `None`.
-fn parse_service_name(
-    value: &ConfigValue<'_>,
-    diagnostics: &mut Vec<Diagnostic>,
-) -> Option<SpannedValue<Name>> {
-    let text = value.parse_non_empty_string(diagnostics)?;
+fn parse_service_name(value: &ConfigValue<'_>) -> Option<SpannedValue<Name>> {
+    let text = value.parse_non_empty_string()?;
     let Ok(name) = Name::parse(&format!("{}.", text.strip_suffix('.').unwrap_or(text)), None) else {
-        diagnostics.push(value.invalid_value_error("a full service name, such as `play.live.example.com`"));
+        value.report(value.invalid_value_error("a full service name, such as `play.live.example.com`"));
         return None;
     };
     Some(value.with_span(name))

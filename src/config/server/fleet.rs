@@ -44,38 +44,30 @@ pub struct RawVantage {
 
 /// Parses a `[vantage.…]` table of clusters.toml, which gives the location from which one region's
 /// nameservers run health checks. Returns `None` if it has no valid `place`.
-pub(crate) fn parse_vantage(
-    value: &ConfigValue<'_>,
-    diagnostics: &mut Vec<Diagnostic>,
-) -> Option<RawVantage> {
-    let key = value.parse_key_as_label("vantage", diagnostics);
-    let mut table = value.parse_named_table("vantage", diagnostics)?;
-    let location = table
-        .take_required("place", diagnostics)
-        .and_then(|value| Some((parse_location(&value, diagnostics)?, value.span)));
-    table.finish(diagnostics);
+pub(crate) fn parse_vantage(value: &ConfigValue<'_>) -> Option<RawVantage> {
+    let key = value.parse_key_as_label("vantage");
+    let mut table = value.parse_named_table("vantage")?;
+    let location = table.take_required("place").and_then(|value| Some((parse_location(&value)?, value.span)));
+    table.finish();
     location.map(|(location, location_span)| RawVantage { key, location, location_span })
 }
 
 /// Parses `[fleet]`, which connects this server to the other steerdns nameservers. Warns if it has neither
 /// `listen` nor `peers`.
-pub(super) fn parse_fleet(
-    mut table: TableReader<'_>,
-    diagnostics: &mut Vec<Diagnostic>,
-) -> SpannedValue<FleetConfig> {
+pub(super) fn parse_fleet(mut table: TableReader<'_>) -> SpannedValue<FleetConfig> {
+    let diagnostics = table.diagnostics();
     let span = table.span().clone();
     let ca_key = table.take("ca_key_file");
-    let name = table.take_required("name", diagnostics);
+    let name = table.take_required("name");
     // A certificate from `fleet join` has a fixed name, so only a server with the CA key can follow its hostname.
     let name = name.filter(|value| ca_key.is_none() || value.as_str() != Some(HOSTNAME_PLACEHOLDER));
-    let name = name.and_then(|value| value.parse_label(diagnostics)).map(|name| name.value);
-    let ca_key_file = ca_key.as_ref().and_then(|value| value.parse_path(diagnostics)).map(|path| path.value);
-    let region =
-        table.take("region").and_then(|value| value.parse_label(diagnostics)).map(|region| region.value);
-    let listen = table.take("listen").and_then(|value| parse_listen_address(&value, diagnostics));
-    let peers = table.take("peers").map(|value| value.parse_list(diagnostics)).unwrap_or_default();
-    let peers: Vec<Arc<str>> = peers.iter().filter_map(|value| parse_peer(value, diagnostics)).collect();
-    table.finish(diagnostics);
+    let name = name.and_then(|value| value.parse_label()).map(|name| name.value);
+    let ca_key_file = ca_key.as_ref().and_then(|value| value.parse_path()).map(|path| path.value);
+    let region = table.take("region").and_then(|value| value.parse_label()).map(|region| region.value);
+    let listen = table.take("listen").and_then(|value| parse_listen_address(&value));
+    let peers = table.take("peers").map(|value| value.parse_list()).unwrap_or_default();
+    let peers: Vec<Arc<str>> = peers.iter().filter_map(parse_peer).collect();
+    table.finish();
     if let Some(value) = ca_key.filter(|_| listen.is_none() || peers.is_empty()) {
         let diagnostic = Diagnostic::error(value.key_span, "`ca_key_file` requires `listen` and `peers`");
         diagnostics.push(diagnostic.with_hint("set `listen`, and list every fleet member once in `peers`"));
@@ -94,8 +86,8 @@ pub(super) fn parse_fleet(
 
 /// Parses the address of another steerdns nameserver in `[fleet]`: `host:port`, where the host is a name or
 /// an IP address.
-fn parse_peer(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<Arc<str>> {
-    let text = value.parse_non_empty_string(diagnostics)?;
+fn parse_peer(value: &ConfigValue<'_>) -> Option<Arc<str>> {
+    let text = value.parse_non_empty_string()?;
     let is_name = |host: &str| {
         let host = host.strip_suffix('.').unwrap_or(host);
         !host.is_empty() && host.split('.').all(|label| invalid_key_reason(label).is_none())
@@ -107,7 +99,7 @@ fn parse_peer(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Opt
     };
     if !is_valid {
         let message = format!("invalid peer address `{}`: expected `host:port`", format_value(text));
-        diagnostics.push(
+        value.report(
             Diagnostic::error(value.span.clone(), message)
                 .with_hint("for example, `\"ns2.example.com:7946\"` or `\"[2001:db8::2]:7946\"`"),
         );

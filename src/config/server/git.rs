@@ -37,20 +37,19 @@ pub(super) fn parse_git(
     mut table: TableReader<'_>,
     config_path: &str,
     state_dir: &Path,
-    diagnostics: &mut Vec<Diagnostic>,
 ) -> SpannedValue<GitConfig> {
+    let diagnostics = table.diagnostics();
     let span = table.span().clone();
-    let repository = table
-        .take_required("repository", diagnostics)
-        .and_then(|value| parse_repository(&value, config_path, diagnostics));
-    let branch = table.take_string("branch", diagnostics);
-    let interval = table.take_duration("interval", diagnostics);
+    let repository =
+        table.take_required("repository").and_then(|value| parse_repository(&value, config_path));
+    let branch = table.take_string("branch");
+    let interval = table.take_duration("interval");
     let is_signed_invalid = table.peek("signed").is_some_and(|value| !value.is_bool());
-    let require_signature = table.take_bool("signed", diagnostics);
+    let require_signature = table.take_bool("signed");
     let signers = table.take("allowed_signers");
-    let allowed_signers = signers.as_ref().and_then(|value| value.parse_path(diagnostics));
-    let directory = table.take("directory").and_then(|value| value.parse_path(diagnostics));
-    table.finish(diagnostics);
+    let allowed_signers = signers.as_ref().and_then(|value| value.parse_path());
+    let directory = table.take("directory").and_then(|value| value.parse_path());
+    table.finish();
     if let Some(value) = signers.filter(|_| !require_signature && !is_signed_invalid) {
         let diagnostic =
             Diagnostic::error(value.key_span, "`allowed_signers` has no effect without `signed = true`");
@@ -78,14 +77,10 @@ pub(super) fn parse_git(
 
 /// Parses a URL (`https://…`, `ssh://…`, `file://…`), an scp-style `user@host:path`, or a path relative to
 /// steerdns.toml. Rejects URLs with credentials.
-fn parse_repository(
-    value: &ConfigValue<'_>,
-    config_path: &str,
-    diagnostics: &mut Vec<Diagnostic>,
-) -> Option<Arc<str>> {
-    let text = value.parse_non_empty_string(diagnostics)?;
+fn parse_repository(value: &ConfigValue<'_>, config_path: &str) -> Option<Arc<str>> {
+    let text = value.parse_non_empty_string()?;
     if text.starts_with('-') {
-        diagnostics.push(value.invalid_value_error("a URL or a path"));
+        value.report(value.invalid_value_error("a URL or a path"));
         return None;
     }
     let Some((scheme, rest)) = text.split_once("://") else {
@@ -104,7 +99,7 @@ fn parse_repository(
         let message = "`repository` contains a password or token, \
                        which would be visible in logs and process listings";
         let hint = "use an SSH key or a Git credential helper; see `git help credentials`";
-        diagnostics.push(Diagnostic::error(value.span.clone(), message).with_hint(hint));
+        value.report(Diagnostic::error(value.span.clone(), message).with_hint(hint));
         return None;
     }
     Some(text.into())

@@ -67,24 +67,22 @@ pub struct TlsIdentityFiles {
 
 /// Parses `[https]`, which configures the HTTPS, DNS over TLS and DNS over QUIC listeners. Returns `None` if
 /// it has no listen address.
-pub(super) fn parse_https(
-    mut table: TableReader<'_>,
-    diagnostics: &mut Vec<Diagnostic>,
-) -> Option<SpannedValue<HttpsConfig>> {
+pub(super) fn parse_https(mut table: TableReader<'_>) -> Option<SpannedValue<HttpsConfig>> {
+    let diagnostics = table.diagnostics();
     let span = table.span().clone();
     let mut all_addresses: Vec<SpannedValue<SocketAddr>> = Vec::new();
-    let mut take_addresses = |table: &mut TableReader<'_>, key, diagnostics: &mut Vec<Diagnostic>| {
-        let elements = table.take(key).map(|value| value.parse_list(diagnostics)).unwrap_or_default();
+    let mut take_addresses = |table: &mut TableReader<'_>, key| {
+        let elements = table.take(key).map(|value| value.parse_list()).unwrap_or_default();
         let addresses: Vec<_> = elements
             .iter()
-            .filter_map(|element| Some(element.with_span(parse_listen_address(element, diagnostics)?)))
+            .filter_map(|element| Some(element.with_span(parse_listen_address(element)?)))
             .collect();
         all_addresses.extend(addresses.iter().cloned());
         addresses
     };
-    let listen = take_addresses(&mut table, "listen", diagnostics);
-    let dot = take_addresses(&mut table, "dot_listen", diagnostics);
-    let doq = reject_duplicates(take_addresses(&mut table, "doq_listen", diagnostics), diagnostics);
+    let listen = take_addresses(&mut table, "listen");
+    let dot = take_addresses(&mut table, "dot_listen");
+    let doq = reject_duplicates(take_addresses(&mut table, "doq_listen"), diagnostics);
     if all_addresses.is_empty() {
         let diagnostic = Diagnostic::error(span.clone(), "`[https]` has no listen address");
         diagnostics.push(diagnostic.with_hint("for example, `listen = [\"0.0.0.0:443\", \"[::]:443\"]`"));
@@ -93,13 +91,10 @@ pub(super) fn parse_https(
     // different port.
     let tcp_addresses = listen.iter().chain(&dot).filter(|address| address.value.port() != 0);
     reject_duplicates(tcp_addresses.cloned().collect(), diagnostics);
-    let proxies = take_prefix_list(&mut table, "proxies", diagnostics);
-    let client_header =
-        table.take("client_header").and_then(|value| value.parse_enum(&ClientHeader::ALL, diagnostics));
-    let mut path = |key, diagnostics: &mut Vec<Diagnostic>| {
-        table.take(key).and_then(|value| value.parse_path(diagnostics))
-    };
-    let identity = match (path("certificate", diagnostics), path("key", diagnostics)) {
+    let proxies = take_prefix_list(&mut table, "proxies");
+    let client_header = table.take("client_header").and_then(|value| value.parse_enum(&ClientHeader::ALL));
+    let mut path = |key| table.take(key).and_then(|value| value.parse_path());
+    let identity = match (path("certificate"), path("key")) {
         (Some(certificate), Some(key)) => {
             Some(TlsIdentityFiles { certificate: certificate.value, key: key.value })
         }
@@ -160,12 +155,12 @@ pub(super) fn parse_https(
         identity,
         proxies,
         client_header,
-        idle_timeout: table.take_duration("idle", diagnostics),
-        max_per_client: table.take_integer("per_client", diagnostics),
-        max_connections: table.take_integer("connections", diagnostics),
-        ttl_secs: take_ttl(&mut table, &span, diagnostics).value,
-        drain: table.take_duration("drain", diagnostics),
-        pathways: table.take_enum("pathways", &PathwayMode::ALL, diagnostics),
+        idle_timeout: table.take_duration("idle"),
+        max_per_client: table.take_integer("per_client"),
+        max_connections: table.take_integer("connections"),
+        ttl_secs: take_ttl(&mut table, &span).value,
+        drain: table.take_duration("drain"),
+        pathways: table.take_enum("pathways", &PathwayMode::ALL),
     };
     if !listen_is_empty && https.idle_timeout.as_secs() <= https.ttl_secs.into() {
         let message = format!(
@@ -178,7 +173,7 @@ pub(super) fn parse_https(
             Diagnostic::warning(span.clone(), message).with_hint("set `idle` to a value greater than `ttl`"),
         );
     }
-    table.finish(diagnostics);
+    table.finish();
     if let Some(value) = per_client.filter(|_| https.max_per_client > https.max_connections) {
         let message = format!(
             "`per_client` ({}) must not exceed `connections` ({})",

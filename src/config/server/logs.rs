@@ -27,8 +27,8 @@ impl Default for LogConfig {
     /// schema.
     fn default() -> LogConfig {
         let empty = Arc::new(SourceFile { path: schema::SERVER.name.into(), text: String::new() });
-        parse_document(&empty, &schema::SERVER, Edition::LATEST, &mut Vec::new(), |mut root, diagnostics| {
-            parse_log(&mut root, diagnostics)
+        parse_document(&empty, &schema::SERVER, Edition::LATEST, &mut Vec::new(), |mut root| {
+            parse_log(&mut root)
         })
         .0
     }
@@ -126,53 +126,49 @@ const FORMATS: [(&str, LogFormat); 4] = [
 ];
 
 /// Parses `[log]`. `log = "debug"` is shorthand for setting only the level.
-pub(super) fn parse_log(root: &mut TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> LogConfig {
+pub(super) fn parse_log(root: &mut TableReader<'_>) -> LogConfig {
     let is_shorthand = root.peek("log").is_some_and(|value| value.as_str().is_some());
-    let shorthand_level = is_shorthand.then(|| root.take_enum("log", &LEVELS, diagnostics));
-    let mut table = root.take_section("log", diagnostics);
-    let level = table.take_enum("level", &LEVELS, diagnostics);
-    let queries = table.take_table("queries", "`[log.queries]`", diagnostics);
+    let shorthand_level = is_shorthand.then(|| root.take_enum("log", &LEVELS));
+    let mut table = root.take_section("log");
+    let level = table.take_enum("level", &LEVELS);
+    let queries = table.take_table("queries", "`[log.queries]`");
     let log = LogConfig {
         level: shorthand_level.unwrap_or(level),
-        format: table.take_enum("format", &FORMATS, diagnostics),
-        queries: queries.map(|table| self::parse_query_log(table, diagnostics)),
+        format: table.take_enum("format", &FORMATS),
+        queries: queries.map(self::parse_query_log),
     };
-    table.finish(diagnostics);
+    table.finish();
     log
 }
 
 /// Parses the query log settings: the sampling rate, the rate limit and whether addresses are truncated.
-fn parse_query_log(mut table: TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> QueryLogConfig {
+fn parse_query_log(mut table: TableReader<'_>) -> QueryLogConfig {
     let queries = QueryLogConfig {
-        sample: table.take_number("sample", diagnostics),
-        per_second: table.take_integer("per_second", diagnostics),
-        full_addresses: table.take_enum("addresses", &[("cut", false), ("whole", true)], diagnostics),
+        sample: table.take_number("sample"),
+        per_second: table.take_integer("per_second"),
+        full_addresses: table.take_enum("addresses", &[("cut", false), ("whole", true)]),
     };
-    table.finish(diagnostics);
+    table.finish();
     queries
 }
 
 /// Parses `[dnstap]`: the collector's Unix socket or TCP address, and the sampling rate. Reports an error and
 /// returns `None` if it has no valid `socket` or `address`.
-pub(super) fn parse_dnstap(
-    mut table: TableReader<'_>,
-    diagnostics: &mut Vec<Diagnostic>,
-) -> Option<DnstapConfig> {
+pub(super) fn parse_dnstap(mut table: TableReader<'_>) -> Option<DnstapConfig> {
+    let diagnostics = table.diagnostics();
     let (socket, address) = (table.take("socket"), table.take("address"));
-    let sample = table.take_number("sample", diagnostics);
+    let sample = table.take_number("sample");
     if socket.is_none() && address.is_none() {
-        table.report_missing("socket", diagnostics);
+        table.report_missing("socket");
     }
-    table.finish(diagnostics);
+    table.finish();
     if let (Some(socket), Some(address)) = (&socket, &address) {
         let diagnostic =
             Diagnostic::error(address.key_span.clone(), "`[dnstap]` cannot have both `socket` and `address`");
         let diagnostic = diagnostic.with_related(socket.key_span.clone(), "`socket` is set here");
         diagnostics.push(diagnostic.with_hint("remove either `socket` or `address`"));
     }
-    let socket =
-        socket.and_then(|value| value.parse_path(diagnostics)).map(|path| DnstapEndpoint::Unix(path.value));
-    let address = address
-        .and_then(|value| parse_peer_address(&value, "for example, `\"192.0.2.9:6000\"`", diagnostics));
+    let socket = socket.and_then(|value| value.parse_path()).map(|path| DnstapEndpoint::Unix(path.value));
+    let address = address.and_then(|value| parse_peer_address(&value, "for example, `\"192.0.2.9:6000\"`"));
     Some(DnstapConfig { endpoint: socket.or(address.map(DnstapEndpoint::Tcp))?, sample })
 }

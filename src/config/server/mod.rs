@@ -30,7 +30,7 @@ use self::proxy_protocol::parse_proxy_protocol;
 use self::rrl_cookies::{CookiesSection, RrlSection};
 use self::transfers::{RawTransferConfig, RawTsigKey, RawTsigSecret, parse_transfer, parse_tsig_key};
 use self::udp::{UdpConfig, parse_udp};
-use crate::diagnostic::{Diagnostic, SourceFile, SourceSpan};
+use crate::diagnostic::{Diagnostic, DiagnosticSink, SourceFile, SourceSpan};
 use crate::document::{
     ConfigValue, ParseStatus, SpannedValue, TableReader, enforce_max_count, normalize_path, parse_document,
     reject_duplicates, resolve_relative_path,
@@ -250,10 +250,9 @@ impl GeoipConfig {
 
 /// Parses steerdns.toml. Invalid values are reported and replaced by their defaults.
 pub fn parse_server_config(source: &Arc<SourceFile>, diagnostics: &mut Vec<Diagnostic>) -> ServerConfig {
-    let (server, parse_status) =
-        parse_document(source, &schema::SERVER, Edition::V1, diagnostics, |table, diagnostics| {
-            parse_root_table(source, table, diagnostics)
-        });
+    let (server, parse_status) = parse_document(source, &schema::SERVER, Edition::V1, diagnostics, |table| {
+        parse_root_table(source, table)
+    });
     match extract_state_dir(source).filter(|_| parse_status == ParseStatus::Partial) {
         Some(state) => ServerConfig { state, ..server },
         None => server,
@@ -270,65 +269,53 @@ pub fn extract_state_dir(source: &SourceFile) -> Option<PathBuf> {
     source.text.lines().filter(sets_state).find_map(|line| {
         let single_line =
             Arc::new(SourceFile { path: Arc::clone(&source.path), text: line.trim().to_owned() });
-        let path = |mut table: TableReader<'_>, diagnostics: &mut Vec<Diagnostic>| {
-            table.take("state")?.parse_path(diagnostics)
-        };
+        let path = |mut table: TableReader<'_>| table.take("state")?.parse_path();
         Some(parse_document(&single_line, &schema::SERVER, Edition::V1, &mut Vec::new(), path).0?.value)
     })
 }
 
 /// Parses the top level of steerdns.toml. Paths are relative to the directory of `source`, except that with
 /// `[git]`, `zones` is relative to the repository root.
-fn parse_root_table(
-    source: &Arc<SourceFile>,
-    mut table: TableReader<'_>,
-    diagnostics: &mut Vec<Diagnostic>,
-) -> ServerConfig {
-    let edition = table.take("edition").map_or(Edition::V1, |value| parse_edition(&value, diagnostics));
+fn parse_root_table(source: &Arc<SourceFile>, mut table: TableReader<'_>) -> ServerConfig {
+    let diagnostics = table.diagnostics();
+    let edition = table.take("edition").map_or(Edition::V1, |value| parse_edition(&value));
     table.set_edition(edition);
     let resolve_local = |text: &str| resolve_relative_path(&source.path, text);
-    let listen = table
-        .take_required("listen", diagnostics)
-        .map(|value| parse_listen_addresses(&value, diagnostics))
-        .unwrap_or_default();
+    let listen =
+        table.take_required("listen").map(|value| parse_listen_addresses(&value)).unwrap_or_default();
     let has_state = table.peek("state").is_some();
-    let state = table.take_string("state", diagnostics).map(resolve_local);
-    let git = table
-        .take_table("git", "`[git]`", diagnostics)
-        .map(|table| parse_git(table, &source.path, &state.value, diagnostics));
+    let state = table.take_string("state").map(resolve_local);
+    let git = table.take_table("git", "`[git]`").map(|table| parse_git(table, &source.path, &state.value));
     // With `[git]`, these paths are relative to the root of the repository.
     let resolve_zone_path: &dyn Fn(&str) -> PathBuf =
         if git.is_some() { &|text: &str| text.into() } else { &resolve_local };
-    let zones = table.take_string("zones", diagnostics).map(resolve_zone_path);
+    let zones = table.take_string("zones").map(resolve_zone_path);
     let mut access = RawAdminAccess::default();
-    let admin = table.take_table("admin", "`[admin]`", diagnostics);
-    let admin = admin.and_then(|table| admin::parse_admin(table, &listen, &mut access, diagnostics));
-    let dnstap = table.take_table("dnstap", "`[dnstap]`", diagnostics);
-    let https =
-        table.take_table("https", "`[https]`", diagnostics).and_then(|table| parse_https(table, diagnostics));
-    let fleet =
-        table.take_table("fleet", "`[fleet]`", diagnostics).map(|table| parse_fleet(table, diagnostics));
+    let admin = table.take_table("admin", "`[admin]`");
+    let admin = admin.and_then(|table| admin::parse_admin(table, &listen, &mut access));
+    let dnstap = table.take_table("dnstap", "`[dnstap]`");
+    let https = table.take_table("https", "`[https]`").and_then(parse_https);
+    let fleet = table.take_table("fleet", "`[fleet]`").map(parse_fleet);
     if has_state {
         let local_zones = git.is_none().then_some(&*zones.value);
         validate_dedicated_state_dir(&state, Path::new(&*source.path), local_zones, diagnostics);
     }
-    let (isolation, resolvers) = parse_health(table.take_section("health", diagnostics), diagnostics);
-    let udp = parse_udp(table.take_section("udp", diagnostics), diagnostics);
-    let proxy_allow =
-        parse_proxy_protocol(table.take_section("proxy_protocol", diagnostics), udp.engine, diagnostics);
+    let (isolation, resolvers) = parse_health(table.take_section("health"));
+    let udp = parse_udp(table.take_section("udp"));
+    let proxy_allow = parse_proxy_protocol(table.take_section("proxy_protocol"), udp.engine);
     let server = ServerConfig {
         edition,
         zones,
         state: state.value,
-        nsid: table.take("nsid").and_then(|value| parse_nsid(&value, diagnostics)),
+        nsid: table.take("nsid").and_then(|value| parse_nsid(&value)),
         udp,
-        tcp: parse_tcp(table.take_section("tcp", diagnostics), diagnostics),
+        tcp: parse_tcp(table.take_section("tcp")),
         proxy_allow,
         https,
-        edns_size: parse_edns_size(table.take_section("edns", diagnostics), diagnostics),
-        ecs_distrust: parse_ecs_distrust(table.take_section("ecs", diagnostics), diagnostics),
-        geoip: parse_geoip(table.take_section("geoip", diagnostics), resolve_zone_path, diagnostics),
-        explain_allow: parse_explain_allow(table.take_section("explain", diagnostics), diagnostics),
+        edns_size: parse_edns_size(table.take_section("edns")),
+        ecs_distrust: parse_ecs_distrust(table.take_section("ecs")),
+        geoip: parse_geoip(table.take_section("geoip"), resolve_zone_path),
+        explain_allow: parse_explain_allow(table.take_section("explain")),
         isolation,
         resolvers,
         admin,
@@ -336,35 +323,35 @@ fn parse_root_table(
         git,
         working_copy: None,
         check_secrets: Vec::new(),
-        reload: parse_reload(table.take_section("reload", diagnostics), diagnostics),
-        log: logs::parse_log(&mut table, diagnostics),
-        dnstap: dnstap.and_then(|table| logs::parse_dnstap(table, diagnostics)),
-        minimal_responses: table.take_bool("minimal_responses", diagnostics),
-        rrl: rrl_cookies::parse_rrl(table.take_section("rrl", diagnostics), diagnostics),
-        cookies: rrl_cookies::parse_cookies(table.take_section("cookies", diagnostics), diagnostics),
-        keys: table.take_named_entries("key", diagnostics, parse_tsig_key),
-        transfer: parse_transfer(table.take_section("transfer", diagnostics), diagnostics),
-        user: table.take("user").and_then(|value| parse_user(&value, diagnostics)),
-        shutdown_delay: table.take_duration("shutdown_delay", diagnostics),
+        reload: parse_reload(table.take_section("reload")),
+        log: logs::parse_log(&mut table),
+        dnstap: dnstap.and_then(logs::parse_dnstap),
+        minimal_responses: table.take_bool("minimal_responses"),
+        rrl: rrl_cookies::parse_rrl(table.take_section("rrl")),
+        cookies: rrl_cookies::parse_cookies(table.take_section("cookies")),
+        keys: table.take_named_entries("key", parse_tsig_key),
+        transfer: parse_transfer(table.take_section("transfer")),
+        user: table.take("user").and_then(|value| parse_user(&value)),
+        shutdown_delay: table.take_duration("shutdown_delay"),
         fleet,
-        alert: alerts::parse_alerts(table.take_section("alert", diagnostics), diagnostics),
-        evict: eviction::parse_hooks(&mut table, diagnostics),
+        alert: alerts::parse_alerts(table.take_section("alert")),
+        evict: eviction::parse_hooks(&mut table),
         listen: listen.into_iter().map(|socket| socket.value).collect(),
     };
-    table.finish(diagnostics);
+    table.finish();
     server
 }
 
 /// Returns the latest edition after an error, because older defaults would cause misleading further errors.
-fn parse_edition(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Edition {
-    let number = value.as_integer().or_else(|| value.parse_integer(diagnostics));
+fn parse_edition(value: &ConfigValue<'_>) -> Edition {
+    let number = value.as_integer().or_else(|| value.parse_integer());
     let Some(number) = number else { return Edition::LATEST };
     Edition::from_number(number).unwrap_or_else(|| {
         let latest = Edition::LATEST;
         let message = format!("unknown edition `{number}`: the latest edition in this release is {latest}");
         let hint =
             format!("set `edition = {latest}`, or upgrade steerdns if the file is for a later release");
-        diagnostics.push(Diagnostic::error(value.span.clone(), message).with_hint(hint));
+        value.report(Diagnostic::error(value.span.clone(), message).with_hint(hint));
         latest
     })
 }
@@ -375,7 +362,7 @@ fn validate_dedicated_state_dir(
     state: &SpannedValue<PathBuf>,
     config: &Path,
     zones: Option<&Path>,
-    diagnostics: &mut Vec<Diagnostic>,
+    diagnostics: &DiagnosticSink,
 ) {
     let is_within = |path: &Path| normalize_path(path).starts_with(normalize_path(&state.value));
     let contents = match zones {
@@ -390,26 +377,26 @@ fn validate_dedicated_state_dir(
 
 /// Parses the `user` setting, the Unix account that the server runs as, written as `user` or `user:group`.
 /// Reports an empty part and returns `None`.
-fn parse_user(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<SpannedValue<RunAsUser>> {
-    let text = value.parse_non_empty_string(diagnostics)?;
+fn parse_user(value: &ConfigValue<'_>) -> Option<SpannedValue<RunAsUser>> {
+    let text = value.parse_non_empty_string()?;
     let (user, group) = text.split_once(':').map_or((text, None), |(user, group)| (user, Some(group)));
     if user.is_empty() || group.is_some_and(str::is_empty) {
-        diagnostics
-            .push(value.invalid_value_error("a user name with an optional group, such as `steerdns:dns`"));
+        value.report(value.invalid_value_error("a user name with an optional group, such as `steerdns:dns`"));
         return None;
     }
     Some(value.with_span(RunAsUser { user: user.into(), group: group.map(str::to_owned) }))
 }
 
 /// Parses `[tcp]`. Reports an explicit `per_client` that exceeds `connections`.
-fn parse_tcp(mut table: TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> TcpConfig {
+fn parse_tcp(mut table: TableReader<'_>) -> TcpConfig {
+    let diagnostics = table.diagnostics();
     let per_client = table.peek("per_client");
     let tcp = TcpConfig {
-        idle_timeout: table.take_duration("idle", diagnostics),
-        max_per_client: table.take_integer("per_client", diagnostics),
-        max_connections: table.take_integer("connections", diagnostics),
+        idle_timeout: table.take_duration("idle"),
+        max_per_client: table.take_integer("per_client"),
+        max_connections: table.take_integer("connections"),
     };
-    table.finish(diagnostics);
+    table.finish();
     if let Some(value) = per_client.filter(|_| tcp.max_per_client > tcp.max_connections) {
         let message = format!(
             "`per_client` ({}) must not exceed `connections` ({})",
@@ -425,14 +412,15 @@ fn parse_tcp(mut table: TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> T
 
 /// Parses `[reload]`, which controls configuration reloads. Warns if `settle` (how long changed files must
 /// stay unchanged before an automatic reload) is set while `watch` is off.
-fn parse_reload(mut table: TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> ReloadConfig {
+fn parse_reload(mut table: TableReader<'_>) -> ReloadConfig {
+    let diagnostics = table.diagnostics();
     let (watch, settle) = (table.peek("watch"), table.peek("settle"));
     let reload = ReloadConfig {
-        watch: table.take_bool("watch", diagnostics),
-        debounce: table.take_duration("settle", diagnostics),
-        removal_policy: table.take_enum("losses", &RemovalPolicy::ALL, diagnostics),
+        watch: table.take_bool("watch"),
+        debounce: table.take_duration("settle"),
+        removal_policy: table.take_enum("losses", &RemovalPolicy::ALL),
     };
-    table.finish(diagnostics);
+    table.finish();
     let is_watch_off = !reload.watch && watch.is_none_or(|value| value.is_bool());
     if let Some(value) = settle.filter(|_| is_watch_off) {
         let diagnostic = Diagnostic::warning(value.key_span, "`settle` has no effect without `watch = true`");
@@ -446,62 +434,53 @@ fn parse_reload(mut table: TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -
 }
 
 /// Parses `[edns]` and returns its UDP payload size in bytes.
-fn parse_edns_size(mut table: TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> u16 {
-    let size = table.take_integer("size", diagnostics);
-    table.finish(diagnostics);
+fn parse_edns_size(mut table: TableReader<'_>) -> u16 {
+    let size = table.take_integer("size");
+    table.finish();
     size
 }
 
 /// Parses `[ecs]`, and returns the networks of resolvers whose ECS options are ignored.
-fn parse_ecs_distrust(mut table: TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> Vec<Prefix> {
-    let distrust = take_prefix_list(&mut table, "distrust", diagnostics);
-    table.finish(diagnostics);
+fn parse_ecs_distrust(mut table: TableReader<'_>) -> Vec<Prefix> {
+    let distrust = take_prefix_list(&mut table, "distrust");
+    table.finish();
     distrust
 }
 
 /// Parses `[geoip]`. `resolve_path` resolves the paths of databases and geofeeds.
-fn parse_geoip(
-    mut table: TableReader<'_>,
-    resolve_path: &dyn Fn(&str) -> PathBuf,
-    diagnostics: &mut Vec<Diagnostic>,
-) -> GeoipConfig {
+fn parse_geoip(mut table: TableReader<'_>, resolve_path: &dyn Fn(&str) -> PathBuf) -> GeoipConfig {
     let mut paths = |key: &'static str| {
-        let elements = table.take(key).map(|value| value.parse_list(diagnostics)).unwrap_or_default();
+        let elements = table.take(key).map(|value| value.parse_list()).unwrap_or_default();
         elements
             .iter()
-            .filter_map(|element| {
-                Some(element.with_span(resolve_path(element.parse_non_empty_string(diagnostics)?)))
-            })
+            .filter_map(|element| Some(element.with_span(resolve_path(element.parse_non_empty_string()?))))
             .collect()
     };
     let (databases, geofeeds) = (paths("databases"), paths("geofeeds"));
     let is_chosen = table.peek("builtin").is_some() || table.edition() >= Edition::V2;
-    let builtin = is_chosen.then_some(table.take_enum("builtin", &BuiltinTable::ALL, diagnostics));
+    let builtin = is_chosen.then_some(table.take_enum("builtin", &BuiltinTable::ALL));
     let span = Some(table.span().clone());
-    table.finish(diagnostics);
+    table.finish();
     GeoipConfig { builtin, databases, geofeeds, span }
 }
 
 /// Parses `[explain]`, and returns the networks that may query `_why.<service>`, a debugging name that
 /// explains why a client gets its answer.
-fn parse_explain_allow(mut table: TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> Vec<Prefix> {
-    let allow = take_prefix_list(&mut table, "allow", diagnostics);
-    table.finish(diagnostics);
+fn parse_explain_allow(mut table: TableReader<'_>) -> Vec<Prefix> {
+    let allow = take_prefix_list(&mut table, "allow");
+    table.finish();
     allow
 }
 
 /// Parses `[health]`. Returns the settings for detecting that this server has lost its own connectivity, and
 /// the resolvers that look up the host names of external clusters such as CDNs.
-fn parse_health(
-    mut table: TableReader<'_>,
-    diagnostics: &mut Vec<Diagnostic>,
-) -> (IsolationConfig, Vec<SocketAddr>) {
+fn parse_health(mut table: TableReader<'_>) -> (IsolationConfig, Vec<SocketAddr>) {
+    let diagnostics = table.diagnostics();
     let raw_distrust = table.peek("distrust");
-    let share = table.take_number("distrust", diagnostics);
-    let elements = table.take("canaries").map(|value| value.parse_list(diagnostics)).unwrap_or_default();
+    let share = table.take_number("distrust");
+    let elements = table.take("canaries").map(|value| value.parse_list()).unwrap_or_default();
     let hint = "for example, `\"9.9.9.9:53\"` or `\"[2620:fe::fe]:53\"`";
-    let canary =
-        |element: &ConfigValue<'_>| Some(element.with_span(parse_peer_address(element, hint, diagnostics)?));
+    let canary = |element: &ConfigValue<'_>| Some(element.with_span(parse_peer_address(element, hint)?));
     let addresses: Vec<_> = elements.iter().filter_map(canary).collect();
     enforce_max_count(addresses.len(), MAX_CANARIES, "canaries", table.span(), diagnostics);
     let canaries = reject_duplicates(addresses, diagnostics);
@@ -511,8 +490,8 @@ fn parse_health(
              \"1.1.1.1:53\"]`";
         diagnostics.push(Diagnostic::warning(value.key_span, message).with_hint(hint));
     }
-    let resolvers = take_resolvers(&mut table, diagnostics);
-    table.finish(diagnostics);
+    let resolvers = take_resolvers(&mut table);
+    table.finish();
     (
         IsolationConfig {
             threshold: share,
@@ -524,25 +503,21 @@ fn parse_health(
 
 /// Parses the nameserver identifier (RFC 5001). Reports an error and returns `None` if it is empty or too
 /// long.
-fn parse_nsid(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<Arc<str>> {
-    let text = value.parse_non_empty_string(diagnostics)?;
+fn parse_nsid(value: &ConfigValue<'_>) -> Option<Arc<str>> {
+    let text = value.parse_non_empty_string()?;
     if text.len() > NSID_BYTES_MAX {
-        diagnostics.push(value.invalid_value_error(&format!("at most {NSID_BYTES_MAX} bytes long")));
+        value.report(value.invalid_value_error(&format!("at most {NSID_BYTES_MAX} bytes long")));
         return None;
     }
     Some(text.into())
 }
 
 /// Parses a list of socket addresses, reporting invalid ones and duplicates.
-fn parse_listen_addresses(
-    value: &ConfigValue<'_>,
-    diagnostics: &mut Vec<Diagnostic>,
-) -> Vec<SpannedValue<SocketAddr>> {
-    let elements = value.parse_list(diagnostics);
-    let socket =
-        |element: &ConfigValue<'_>| Some(element.with_span(parse_listen_address(element, diagnostics)?));
+fn parse_listen_addresses(value: &ConfigValue<'_>) -> Vec<SpannedValue<SocketAddr>> {
+    let elements = value.parse_list();
+    let socket = |element: &ConfigValue<'_>| Some(element.with_span(parse_listen_address(element)?));
     let sockets = elements.iter().filter_map(socket).collect();
-    reject_duplicates(sockets, diagnostics)
+    reject_duplicates(sockets, value.diagnostics())
 }
 
 #[cfg(test)]

@@ -8,14 +8,11 @@ use steerdns_core::topology::geo::location::Prefix;
 
 /// Parses `[proxy_protocol]`, and returns the networks of the load balancers that may report their clients'
 /// addresses. Reports a network that includes every address, and a UDP `engine` that cannot read the header.
-pub(super) fn parse_proxy_protocol(
-    mut table: TableReader<'_>,
-    engine: UdpEngine,
-    diagnostics: &mut Vec<Diagnostic>,
-) -> Vec<Prefix> {
+pub(super) fn parse_proxy_protocol(mut table: TableReader<'_>, engine: UdpEngine) -> Vec<Prefix> {
+    let diagnostics = table.diagnostics();
     let raw_allow = table.peek("allow");
-    let allow = take_prefix_list(&mut table, "allow", diagnostics);
-    table.finish(diagnostics);
+    let allow = take_prefix_list(&mut table, "allow");
+    table.finish();
     let Some(value) = raw_allow.filter(|_| !allow.is_empty()) else { return allow };
     if let Some(network) = allow.iter().find(|network| network.prefix_len() == 0) {
         let message = format!(

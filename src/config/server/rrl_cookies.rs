@@ -36,25 +36,26 @@ pub struct CookiesSection {
 }
 
 /// Parses `[rrl]`, the response rate limiting settings.
-pub(crate) fn parse_rrl(mut table: TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> RrlSection {
+pub(crate) fn parse_rrl(mut table: TableReader<'_>) -> RrlSection {
     let rrl = RrlSection {
-        rate: table.take_integer("rate", diagnostics),
-        slip: table.take_integer("slip", diagnostics),
-        ipv4_prefix_len: table.take_integer("ipv4", diagnostics),
-        ipv6_prefix_len: table.take_integer("ipv6", diagnostics),
-        allow: take_prefix_list(&mut table, "allow", diagnostics),
-        proxy_rate: table.take_integer("proxy_rate", diagnostics),
+        rate: table.take_integer("rate"),
+        slip: table.take_integer("slip"),
+        ipv4_prefix_len: table.take_integer("ipv4"),
+        ipv6_prefix_len: table.take_integer("ipv6"),
+        allow: take_prefix_list(&mut table, "allow"),
+        proxy_rate: table.take_integer("proxy_rate"),
     };
-    table.finish(diagnostics);
+    table.finish();
     rrl
 }
 
 /// Parses `[cookies]`, the DNS cookie settings. Warns if `secret_file` is set while cookies are disabled.
-pub(crate) fn parse_cookies(mut table: TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> CookiesSection {
-    let enabled = table.take_bool("enabled", diagnostics);
+pub(crate) fn parse_cookies(mut table: TableReader<'_>) -> CookiesSection {
+    let diagnostics = table.diagnostics();
+    let enabled = table.take_bool("enabled");
     let file = table.take("secret_file");
-    let secret_file = file.as_ref().and_then(|value| value.parse_path(diagnostics));
-    table.finish(diagnostics);
+    let secret_file = file.as_ref().and_then(|value| value.parse_path());
+    table.finish();
     if let Some(file) = file.filter(|_| !enabled) {
         let diagnostic =
             Diagnostic::warning(file.key_span, "`secret_file` has no effect while cookies are disabled");

@@ -3,7 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
-use crate::diagnostic::{Diagnostic, SourceSpan};
+use crate::diagnostic::{Diagnostic, DiagnosticSink, SourceSpan};
 use crate::document::{ConfigValue, SpannedValue, TableReader};
 use crate::read::secrets;
 use crate::text::networks::parse_prefix;
@@ -84,118 +84,99 @@ pub struct RawNotifyTarget {
 
 /// Parses one `[key."…"]` table, which defines a TSIG key: its name, its algorithm, and its secret or secret
 /// file. Returns `None` if the name is invalid or the value is not a table.
-pub(crate) fn parse_tsig_key(
-    value: &ConfigValue<'_>,
-    diagnostics: &mut Vec<Diagnostic>,
-) -> Option<RawTsigKey> {
-    let name = parse_key_name_text(value.key, &value.key_span, diagnostics);
-    let mut table = value.parse_named_table("key", diagnostics)?;
+pub(crate) fn parse_tsig_key(value: &ConfigValue<'_>) -> Option<RawTsigKey> {
+    let name = parse_key_name_text(value.key, &value.key_span, value.diagnostics());
+    let mut table = value.parse_named_table("key")?;
     let algorithm_span = table.peek("algorithm").map(|value| value.span);
-    let algorithm = table.take_enum("algorithm", &TsigAlgorithm::ALL, diagnostics);
+    let algorithm = table.take_enum("algorithm", &TsigAlgorithm::ALL);
     let inline = table.take("secret");
     let file = table.take("secret_file");
     let secret = match (&inline, &file) {
         (Some(inline), None) => {
-            inline.parse_string(diagnostics).and_then(|text| match secrets::decode_tsig_secret(text) {
+            inline.parse_string().and_then(|text| match secrets::decode_tsig_secret(text) {
                 Ok(bytes) => Some(RawTsigSecret::Inline(bytes)),
                 Err(error) => {
-                    diagnostics
-                        .push(Diagnostic::error(inline.span.clone(), format!("the TSIG secret {error}")));
+                    value.report(Diagnostic::error(inline.span.clone(), format!("the TSIG secret {error}")));
                     None
                 }
             })
         }
-        (None, Some(file)) => file.parse_path(diagnostics).map(RawTsigSecret::File),
+        (None, Some(file)) => file.parse_path().map(RawTsigSecret::File),
         (Some(inline), Some(file)) => {
             let diagnostic = Diagnostic::error(
                 file.key_span.clone(),
                 "a TSIG key cannot have both `secret` and `secret_file`",
             );
-            diagnostics.push(diagnostic.with_related(inline.key_span.clone(), "`secret` is set here"));
+            value.report(diagnostic.with_related(inline.key_span.clone(), "`secret` is set here"));
             None
         }
         (None, None) => {
-            table.report_missing("secret_file", diagnostics);
+            table.report_missing("secret_file");
             None
         }
     };
-    table.finish(diagnostics);
+    table.finish();
     let secret = secret.unwrap_or(RawTsigSecret::Invalid);
     Some(RawTsigKey { name: name?, algorithm, algorithm_span, secret })
 }
 
 /// Parses `[transfer]`: who may transfer zones (`allow`), which secondaries get NOTIFY messages (`notify`),
 /// and `strict_tls`. TSIG key names are not resolved yet.
-pub(crate) fn parse_transfer(
-    mut table: TableReader<'_>,
-    diagnostics: &mut Vec<Diagnostic>,
-) -> RawTransferConfig {
-    let allow = table.take("allow").map(|value| value.parse_list(diagnostics)).unwrap_or_default();
-    let allow = allow.iter().filter_map(|value| parse_transfer_grant(value, diagnostics)).collect();
+pub(crate) fn parse_transfer(mut table: TableReader<'_>) -> RawTransferConfig {
+    let allow = table.take("allow").map(|value| value.parse_list()).unwrap_or_default();
+    let allow = allow.iter().filter_map(parse_transfer_grant).collect();
     let notify = table.take("notify");
     let notify_span = notify.as_ref().map(|value| value.key_span.clone());
-    let notify = notify.map(|value| value.parse_list(diagnostics)).unwrap_or_default();
-    let notify = notify.iter().filter_map(|value| parse_notify_target(value, diagnostics)).collect();
-    let strict_tls = table.take_bool("strict_tls", diagnostics);
-    table.finish(diagnostics);
+    let notify = notify.map(|value| value.parse_list()).unwrap_or_default();
+    let notify = notify.iter().filter_map(parse_notify_target).collect();
+    let strict_tls = table.take_bool("strict_tls");
+    table.finish();
     RawTransferConfig { notify_span, allow, notify, strict_tls }
 }
 
 /// Parses an element of `allow` in `[transfer]`, which says who may transfer zones: a network, or a table
 /// with a source network (`from`), a TSIG `key` or both.
-fn parse_transfer_grant(
-    value: &ConfigValue<'_>,
-    diagnostics: &mut Vec<Diagnostic>,
-) -> Option<RawTransferGrant> {
+fn parse_transfer_grant(value: &ConfigValue<'_>) -> Option<RawTransferGrant> {
     if !value.is_table() {
-        return parse_prefix(value, diagnostics).map(|from| RawTransferGrant { from: Some(from), key: None });
+        return parse_prefix(value).map(|from| RawTransferGrant { from: Some(from), key: None });
     }
-    let mut table = value.parse_table("`allow`", diagnostics)?;
+    let mut table = value.parse_table("`allow`")?;
     let from_value = table.take("from");
-    let from = from_value.as_ref().and_then(|value| parse_prefix(value, diagnostics));
+    let from = from_value.as_ref().and_then(parse_prefix);
     let key_value = table.take("key");
-    let key = key_value.as_ref().and_then(|value| parse_tsig_key_name(value, diagnostics));
+    let key = key_value.as_ref().and_then(parse_tsig_key_name);
     // A table with only an unknown key is not empty; `finish` reports that key.
     if table.is_empty() {
-        table.report_missing("key", diagnostics);
+        table.report_missing("key");
     }
-    table.finish(diagnostics);
+    table.finish();
     let is_valid = from.is_some() == from_value.is_some() && key.is_some() == key_value.is_some();
     (is_valid && (from.is_some() || key.is_some())).then_some(RawTransferGrant { from, key })
 }
 
 /// Parses an element of `notify` in `[transfer]`, a secondary to send NOTIFY messages to: an address, or a
 /// table with `address` and an optional TSIG `key`. Reports an invalid address and returns `None`.
-fn parse_notify_target(
-    value: &ConfigValue<'_>,
-    diagnostics: &mut Vec<Diagnostic>,
-) -> Option<RawNotifyTarget> {
+fn parse_notify_target(value: &ConfigValue<'_>) -> Option<RawNotifyTarget> {
     if !value.is_table() {
-        return parse_nameserver_address(value, diagnostics)
-            .map(|address| RawNotifyTarget { address, key: None });
+        return parse_nameserver_address(value).map(|address| RawNotifyTarget { address, key: None });
     }
-    let mut table = value.parse_table("`notify`", diagnostics)?;
-    let address = table
-        .take_required("address", diagnostics)
-        .and_then(|value| parse_nameserver_address(&value, diagnostics));
-    let key = table.take("key").and_then(|value| parse_tsig_key_name(&value, diagnostics));
-    table.finish(diagnostics);
+    let mut table = value.parse_table("`notify`")?;
+    let address = table.take_required("address").and_then(|value| parse_nameserver_address(&value));
+    let key = table.take("key").and_then(|value| parse_tsig_key_name(&value));
+    table.finish();
     Some(RawNotifyTarget { address: address?, key })
 }
 
 /// Parses a nameserver's IP address, with an optional port that defaults to 53.
-pub(crate) fn parse_nameserver_address(
-    value: &ConfigValue<'_>,
-    diagnostics: &mut Vec<Diagnostic>,
-) -> Option<SocketAddr> {
-    let text = value.parse_string(diagnostics)?;
+pub(crate) fn parse_nameserver_address(value: &ConfigValue<'_>) -> Option<SocketAddr> {
+    let text = value.parse_string()?;
     let address = text.parse::<SocketAddr>().ok().filter(|address| address.port() != 0);
     let address = address.or_else(|| Some(SocketAddr::new(text.parse::<IpAddr>().ok()?, DEFAULT_PORT)));
     let is_unicast = |ip: IpAddr| !ip.is_unspecified() && !ip.is_multicast();
     let address = address.filter(|address| is_unicast(address.ip()));
     if address.is_none() {
         let diagnostic = value.invalid_value_error("a nameserver's unicast IP address with an optional port");
-        diagnostics.push(diagnostic.with_hint(
+        value.report(diagnostic.with_hint(
             "for example, `\"192.0.2.7\"` or `\"[2001:db8::7]:5353\"`; hostnames are not resolved",
         ));
     }
@@ -203,19 +184,16 @@ pub(crate) fn parse_nameserver_address(
 }
 
 /// Parses a string value as a TSIG key name: a domain name, with an optional trailing dot.
-pub(crate) fn parse_tsig_key_name(
-    value: &ConfigValue<'_>,
-    diagnostics: &mut Vec<Diagnostic>,
-) -> Option<SpannedValue<Name>> {
-    let text = value.parse_non_empty_string(diagnostics)?;
-    parse_key_name_text(text, &value.span, diagnostics)
+pub(crate) fn parse_tsig_key_name(value: &ConfigValue<'_>) -> Option<SpannedValue<Name>> {
+    let text = value.parse_non_empty_string()?;
+    parse_key_name_text(text, &value.span, value.diagnostics())
 }
 
 /// Parses `text` as a TSIG key name: a domain name, with an optional trailing dot.
 fn parse_key_name_text(
     text: &str,
     span: &SourceSpan,
-    diagnostics: &mut Vec<Diagnostic>,
+    diagnostics: &DiagnosticSink,
 ) -> Option<SpannedValue<Name>> {
     match Name::parse(text, Some(&Name::root())) {
         Ok(name) if name != Name::root() => Some(SpannedValue { value: name, span: span.clone() }),

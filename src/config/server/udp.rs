@@ -82,14 +82,14 @@ const ENGINES: [(&str, Option<UdpEngine>); 5] = [
 ];
 
 /// Parses `[udp]`. XDP is enabled only with both `engine = "xdp"` and a valid `interface`.
-pub(super) fn parse_udp(mut table: TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> UdpConfig {
+pub(super) fn parse_udp(mut table: TableReader<'_>) -> UdpConfig {
+    let diagnostics = table.diagnostics();
     let raw_engine = table.peek("engine");
-    let (threads, engine) =
-        (table.take_integer("threads", diagnostics), table.take_enum("engine", &ENGINES, diagnostics));
-    let (raw_interface, zero_copy) = (table.take("interface"), table.take_bool("zero_copy", diagnostics));
-    let options = XdpOptions { zero_copy, route_check: table.take_bool("route_check", diagnostics) };
-    table.finish(diagnostics);
-    let interface = raw_interface.as_ref().and_then(|value| parse_interface_name(value, diagnostics));
+    let (threads, engine) = (table.take_integer("threads"), table.take_enum("engine", &ENGINES));
+    let (raw_interface, zero_copy) = (table.take("interface"), table.take_bool("zero_copy"));
+    let options = XdpOptions { zero_copy, route_check: table.take_bool("route_check") };
+    table.finish();
+    let interface = raw_interface.as_ref().and_then(parse_interface_name);
     match (engine, raw_engine, raw_interface) {
         (None, Some(raw_engine), None) => diagnostics
             .push(Diagnostic::error(raw_engine.span, "`engine = \"xdp\"` requires `interface`").with_hint(
@@ -109,15 +109,13 @@ pub(super) fn parse_udp(mut table: TableReader<'_>, diagnostics: &mut Vec<Diagno
 }
 
 /// Parses a valid Linux network interface name.
-fn parse_interface_name(
-    value: &ConfigValue<'_>,
-    diagnostics: &mut Vec<Diagnostic>,
-) -> Option<SpannedValue<Arc<str>>> {
-    let name = value.parse_non_empty_string(diagnostics)?;
+fn parse_interface_name(value: &ConfigValue<'_>) -> Option<SpannedValue<Arc<str>>> {
+    let name = value.parse_non_empty_string()?;
     let is_forbidden = |c: char| c.is_whitespace() || c.is_control() || matches!(c, '/' | ':');
     if name.len() > INTERFACE_BYTES_MAX || name.contains(is_forbidden) || matches!(name, "." | "..") {
-        diagnostics
-            .push(value.invalid_value_error("a single interface name as shown by `ip link`, such as `eth0`"));
+        value.report(
+            value.invalid_value_error("a single interface name as shown by `ip link`, such as `eth0`"),
+        );
         return None;
     }
     Some(value.with_span(name.into()))

@@ -27,52 +27,47 @@ pub(crate) fn parse_country_lenient(code: &str) -> Option<Country> {
 }
 
 /// Parses a two-letter continent code.
-pub(crate) fn parse_continent(
-    value: &ConfigValue<'_>,
-    diagnostics: &mut Vec<Diagnostic>,
-) -> Option<Continent> {
-    let text = value.parse_string(diagnostics)?;
+pub(crate) fn parse_continent(value: &ConfigValue<'_>) -> Option<Continent> {
+    let text = value.parse_string()?;
     let continent = Continent::parse(text);
     if continent.is_none() {
         let codes: Vec<&str> = Continent::ALL.into_iter().map(Continent::code).collect();
         let diagnostic =
             Diagnostic::error(value.span.clone(), format!("unknown continent code `{}`", format_value(text)));
-        diagnostics.push(diagnostic.with_hint(format!("valid values: {}", format_list(&codes, "and"))));
+        value.report(diagnostic.with_hint(format!("valid values: {}", format_list(&codes, "and"))));
     }
     continent
 }
 
 /// Parses a two-letter country code, which must be assigned.
-pub(crate) fn parse_country(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<Country> {
-    let text = value.parse_string(diagnostics)?;
+pub(crate) fn parse_country(value: &ConfigValue<'_>) -> Option<Country> {
+    let text = value.parse_string()?;
     let country = Country::parse(text).filter(|country| is_assigned_country(*country));
     if country.is_none() {
-        diagnostics.push(unassigned_country_error(value, text));
+        value.report(unassigned_country_error(value, text));
     }
     country
 }
 
 /// Parses a subdivision code, such as `US-CA`, whose country code must be assigned.
-pub(crate) fn parse_subdivision(
-    value: &ConfigValue<'_>,
-    diagnostics: &mut Vec<Diagnostic>,
-) -> Option<Subdivision> {
-    let text = value.parse_string(diagnostics)?;
+pub(crate) fn parse_subdivision(value: &ConfigValue<'_>) -> Option<Subdivision> {
+    let text = value.parse_string()?;
     let Some(subdivision) = Subdivision::parse(text) else {
         let diagnostic = Diagnostic::error(
             value.span.clone(),
             format!("invalid subdivision code `{}`", format_value(text)),
         );
-        diagnostics
-            .push(diagnostic.with_hint("use an ISO 3166-2 code that includes the country, such as `US-CA`"));
+        value.report(
+            diagnostic.with_hint("use an ISO 3166-2 code that includes the country, such as `US-CA`"),
+        );
         return None;
     };
     if !is_assigned_country(subdivision.country()) {
-        diagnostics.push(unassigned_country_error(value, subdivision.country().code()));
+        value.report(unassigned_country_error(value, subdivision.country().code()));
         return None;
     }
     if countries::is_invalid_subdivision(subdivision) {
-        diagnostics.push(Diagnostic::warning(value.span.clone(), unknown_subdivision_message(subdivision)));
+        value.report(Diagnostic::warning(value.span.clone(), unknown_subdivision_message(subdivision)));
     }
     Some(subdivision)
 }
@@ -83,15 +78,15 @@ pub(crate) fn unknown_subdivision_message(subdivision: Subdivision) -> String {
 }
 
 /// Parses an autonomous system number, which must be a TOML integer.
-pub(crate) fn parse_asn(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<u32> {
+pub(crate) fn parse_asn(value: &ConfigValue<'_>) -> Option<u32> {
     let digits = value.as_str().map(|text| text.trim_start_matches(['A', 'S', 'a', 's']));
     if let Some(number) = digits.and_then(|digits| digits.parse::<u32>().ok()) {
-        diagnostics.push(
+        value.report(
             value.invalid_value_error("an integer").with_hint(format!("use `{number}`, without quotes")),
         );
         return None;
     }
-    value.parse_integer(diagnostics)
+    value.parse_integer()
 }
 
 /// Returns whether `country` is in the built-in list of assigned country codes.

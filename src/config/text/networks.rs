@@ -48,28 +48,20 @@ pub(crate) fn parse_prefix_file(
 }
 
 /// Parses a TOML string as an IP prefix.
-pub(crate) fn parse_prefix(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<Prefix> {
-    let text = value.parse_string(diagnostics)?;
+pub(crate) fn parse_prefix(value: &ConfigValue<'_>) -> Option<Prefix> {
+    let text = value.parse_string()?;
     let prefix = Prefix::parse(text);
     if prefix.is_none() {
-        diagnostics.push(invalid_prefix_error(text, value.span.clone()));
+        value.report(invalid_prefix_error(text, value.span.clone()));
     }
     prefix
 }
 
 /// Removes `key` from the TOML `table` and parses its value as a list of IP prefixes, reporting invalid ones.
 /// Returns the schema's default if the key is absent.
-pub(crate) fn take_prefix_list(
-    table: &mut TableReader<'_>,
-    key: &'static str,
-    diagnostics: &mut Vec<Diagnostic>,
-) -> Vec<Prefix> {
+pub(crate) fn take_prefix_list(table: &mut TableReader<'_>, key: &'static str) -> Vec<Prefix> {
     match table.take(key) {
-        Some(value) => value
-            .parse_list(diagnostics)
-            .iter()
-            .filter_map(|element| parse_prefix(element, diagnostics))
-            .collect(),
+        Some(value) => value.parse_list().iter().filter_map(parse_prefix).collect(),
         None => {
             table.default_value(key, |list| list.split('"').skip(1).step_by(2).map(Prefix::parse).collect())
         }

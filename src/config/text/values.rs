@@ -2,21 +2,18 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use crate::diagnostic::{Diagnostic, SourceSpan};
+use crate::diagnostic::{Diagnostic, DiagnosticSink, SourceSpan};
 use crate::document::{ConfigValue, SpannedValue, TableReader};
 use crate::text::duration;
 use crate::text::wording::format_value;
 use steerdns_core::dns::wire::name::Name;
 
 /// Parses a unicast address and port to listen on.
-pub(crate) fn parse_listen_address(
-    value: &ConfigValue<'_>,
-    diagnostics: &mut Vec<Diagnostic>,
-) -> Option<SocketAddr> {
-    let text = value.parse_string(diagnostics)?;
+pub(crate) fn parse_listen_address(value: &ConfigValue<'_>) -> Option<SocketAddr> {
+    let text = value.parse_string()?;
     let Ok(socket) = text.parse::<SocketAddr>() else {
         let diagnostic = value.invalid_value_error("an IP address and port");
-        diagnostics.push(match text.parse::<IpAddr>() {
+        value.report(match text.parse::<IpAddr>() {
             Ok(IpAddr::V4(v4)) => diagnostic.with_hint(format!("add a port, such as `\"{v4}:53\"`")),
             Ok(IpAddr::V6(v6)) => diagnostic.with_hint(format!("add a port, such as `\"[{v6}]:53\"`")),
             Err(_) => diagnostic.with_hint(
@@ -26,38 +23,31 @@ pub(crate) fn parse_listen_address(
         return None;
     };
     if socket.ip().is_multicast() {
-        diagnostics.push(value.invalid_value_error("a unicast address"));
+        value.report(value.invalid_value_error("a unicast address"));
         return None;
     }
     Some(socket)
 }
 
 /// Parses an address and port to connect to. `hint` gives examples for the error.
-pub(crate) fn parse_peer_address(
-    value: &ConfigValue<'_>,
-    hint: &str,
-    diagnostics: &mut Vec<Diagnostic>,
-) -> Option<SocketAddr> {
-    let text = value.parse_string(diagnostics)?;
+pub(crate) fn parse_peer_address(value: &ConfigValue<'_>, hint: &str) -> Option<SocketAddr> {
+    let text = value.parse_string()?;
     let socket = text
         .parse()
         .ok()
         .filter(|address: &SocketAddr| address.port() != 0 && !address.ip().is_unspecified());
     if socket.is_none() {
-        diagnostics.push(value.invalid_value_error("an IP address and port").with_hint(hint));
+        value.report(value.invalid_value_error("an IP address and port").with_hint(hint));
     }
     socket
 }
 
 /// Consumes the `resolvers` key of `table`, and returns the addresses of those DNS resolvers. Returns an empty
 /// list if the key is not set.
-pub(crate) fn take_resolvers(
-    table: &mut TableReader<'_>,
-    diagnostics: &mut Vec<Diagnostic>,
-) -> Vec<SocketAddr> {
-    let resolvers = table.take("resolvers").map(|value| value.parse_list(diagnostics)).unwrap_or_default();
+pub(crate) fn take_resolvers(table: &mut TableReader<'_>) -> Vec<SocketAddr> {
+    let resolvers = table.take("resolvers").map(|value| value.parse_list()).unwrap_or_default();
     let hint = "for example, `\"127.0.0.1:53\"` or `\"[::1]:53\"`";
-    resolvers.iter().filter_map(|element| parse_peer_address(element, hint, diagnostics)).collect()
+    resolvers.iter().filter_map(|element| parse_peer_address(element, hint)).collect()
 }
 
 /// Parses `text` as a domain name relative to the zone `origin`. Reports an error at `span` and returns
@@ -67,7 +57,7 @@ pub(crate) fn parse_name_in_zone(
     span: &SourceSpan,
     origin: &Name,
     hint: &str,
-    diagnostics: &mut Vec<Diagnostic>,
+    diagnostics: &DiagnosticSink,
 ) -> Option<Name> {
     let owner = match Name::parse(text, Some(origin)) {
         Ok(owner) => owner,
@@ -101,15 +91,11 @@ pub(crate) fn parse_name_in_zone(
 
 /// Removes the `ttl` key from the TOML `table` and returns it in seconds, reporting a value that is not a
 /// whole number of seconds. If the key is absent, returns the default, with `span` as its source location.
-pub(crate) fn take_ttl(
-    table: &mut TableReader<'_>,
-    span: &SourceSpan,
-    diagnostics: &mut Vec<Diagnostic>,
-) -> SpannedValue<u32> {
+pub(crate) fn take_ttl(table: &mut TableReader<'_>, span: &SourceSpan) -> SpannedValue<u32> {
     let raw = table.peek("ttl");
-    let mut ttl = table.take_duration("ttl", diagnostics);
+    let mut ttl = table.take_duration("ttl");
     if let Some(value) = raw.as_ref().filter(|_| ttl.subsec_millis() != 0) {
-        diagnostics.push(value.invalid_value_error("a whole number of seconds"));
+        table.report(value.invalid_value_error("a whole number of seconds"));
         ttl = table.default_value("ttl", duration::parse_duration);
     }
     let span = raw.map_or_else(|| span.clone(), |value| value.span);

@@ -26,22 +26,18 @@ pub struct RawChallenge {
 
 /// Parses one `[challenge.…]` entry, which names a domain and the TSIG keys that may publish its ACME DNS-01
 /// challenges.
-pub(crate) fn parse_challenge(
-    value: &ConfigValue<'_>,
-    origin: &Name,
-    diagnostics: &mut Vec<Diagnostic>,
-) -> Option<RawChallenge> {
-    let mut table = value.parse_named_table("challenge", diagnostics)?;
-    let keys = table.take("keys").map(|value| value.parse_list(diagnostics)).unwrap_or_default();
-    let keys = keys.iter().filter_map(|key| parse_tsig_key_name(key, diagnostics)).collect();
-    let lifetime = table.take_duration("lasts", diagnostics);
-    table.finish(diagnostics);
+pub(crate) fn parse_challenge(value: &ConfigValue<'_>, origin: &Name) -> Option<RawChallenge> {
+    let mut table = value.parse_named_table("challenge")?;
+    let keys = table.take("keys").map(|value| value.parse_list()).unwrap_or_default();
+    let keys = keys.iter().filter_map(parse_tsig_key_name).collect();
+    let lifetime = table.take_duration("lasts");
+    table.finish();
     let domain = parse_name_in_zone(
         value.key,
         &value.key_span,
         origin,
         "define the challenge in the TOML file of the zone that contains this name",
-        diagnostics,
+        value.diagnostics(),
     )?;
     let make_error = |problem: &str, suggestion: Option<Name>| {
         let diagnostic = Diagnostic::error(
@@ -52,17 +48,16 @@ pub(crate) fn parse_challenge(
         Diagnostic { hint, ..diagnostic }
     };
     if domain.is_wildcard() {
-        diagnostics
-            .push(make_error("wildcard certificates are validated at the parent domain", domain.parent()));
+        value.report(make_error("wildcard certificates are validated at the parent domain", domain.parent()));
         return None;
     }
     if domain.labels().next() == Some(CHALLENGE_LABEL.as_bytes()) {
-        diagnostics.push(make_error("the `_acme-challenge` label is added automatically", domain.parent()));
+        value.report(make_error("the `_acme-challenge` label is added automatically", domain.parent()));
         return None;
     }
     let owner = domain.prepend_label(CHALLENGE_LABEL.as_bytes());
     if owner.is_none() {
-        diagnostics.push(make_error("the name would be too long with the `_acme-challenge` prefix", None));
+        value.report(make_error("the name would be too long with the `_acme-challenge` prefix", None));
     }
     let owner = SpannedValue { value: owner?, span: value.key_span.clone() };
     Some(RawChallenge { owner, keys, lifetime })

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::{IPV6_MODES, RawAllDown, RawService, ServicePolicy};
 use crate::clusters::policies::{self, RawPolicy, default_distance};
-use crate::diagnostic::{Diagnostic, SourceSpan};
+use crate::diagnostic::{Diagnostic, DiagnosticSink, SourceSpan};
 use crate::document::{ConfigValue, SpannedValue, TableReader, reject_case_collisions};
 use crate::server::transfers::parse_tsig_key_name;
 use crate::text::networks::parse_prefix;
@@ -51,12 +51,12 @@ type ClusterList = SpannedValue<Vec<SpannedValue<Arc<str>>>>;
 pub(crate) fn parse_dynamic(
     value: &ConfigValue<'_>,
     origin: &Name,
-    diagnostics: &mut Vec<Diagnostic>,
 ) -> Option<(RawDynamicConfig, Vec<RawService>)> {
-    let mut table = value.parse_table("`[dynamic]`", diagnostics)?;
-    let (span, records_max) = (table.span().clone(), table.take_integer("max_records", diagnostics));
+    let diagnostics = value.diagnostics();
+    let mut table = value.parse_table("`[dynamic]`")?;
+    let (span, records_max) = (table.span().clone(), table.take_integer("max_records"));
     let (keys, from, networks) = (table.take("keys"), table.take("from"), table.take("networks"));
-    let clusters = from.as_ref().map(|from| from.parse_entries(diagnostics)).unwrap_or_default();
+    let clusters = from.as_ref().map(|from| from.parse_entries()).unwrap_or_default();
     let load_balancers = table.take("load_balancers");
     let cluster_setting_spans = [
         load_balancers.as_ref().map(|value| value.key_span.clone()),
@@ -74,7 +74,7 @@ pub(crate) fn parse_dynamic(
             "list the networks that contain the clusters' addresses, as in `networks = [\"203.0.113.0/24\"]`",
         ));
     } else if clusters.is_empty() && keys.is_none() {
-        table.report_missing("keys", diagnostics);
+        table.report_missing("keys");
     } else if let Some(span) =
         cluster_setting_spans.into_iter().flatten().next().filter(|_| clusters.is_empty())
     {
@@ -84,14 +84,11 @@ pub(crate) fn parse_dynamic(
         );
         diagnostics.push(diagnostic.with_hint("list the clusters and their TSIG keys in `[dynamic.from]`"));
     }
-    let keys = keys.map(|keys| parse_tsig_key_names(&keys, diagnostics)).unwrap_or_default();
-    let networks = networks.map(|networks| networks.parse_list(diagnostics)).unwrap_or_default();
-    let networks = networks.iter().filter_map(|network| parse_prefix(network, diagnostics)).collect();
+    let keys = keys.map(|keys| parse_tsig_key_names(&keys)).unwrap_or_default();
+    let networks = networks.map(|networks| networks.parse_list()).unwrap_or_default();
+    let networks = networks.iter().filter_map(parse_prefix).collect();
     let parse_writer = |value: &ConfigValue<'_>| {
-        (
-            SpannedValue { value: value.key.into(), span: value.key_span.clone() },
-            parse_tsig_key_names(value, diagnostics),
-        )
+        (SpannedValue { value: value.key.into(), span: value.key_span.clone() }, parse_tsig_key_names(value))
     };
     let writer_clusters: Vec<ClusterTsigKeys> = clusters.iter().map(parse_writer).collect();
     reject_case_collisions(writer_clusters.iter().map(|(key, _)| key), "cluster", diagnostics);
@@ -100,13 +97,11 @@ pub(crate) fn parse_dynamic(
         value: writer_clusters.iter().map(|(key, _)| key.clone()).collect(),
         span: from.key_span,
     });
-    let service_table = table.take_table("service", "`[dynamic.service]`", diagnostics);
-    let service_table = service_table.unwrap_or_else(|| table.take_table_or_default("service", diagnostics));
-    let default = parse_default_service(service_table, origin, clusters.clone(), diagnostics);
-    let mut patterns = table.take_named_entries("name", diagnostics, |value, diagnostics| {
-        parse_name_pattern(value, origin, diagnostics)
-    });
-    table.finish(diagnostics);
+    let service_table = table.take_table("service", "`[dynamic.service]`");
+    let service_table = service_table.unwrap_or_else(|| table.take_table_or_default("service"));
+    let default = parse_default_service(service_table, origin, clusters.clone());
+    let mut patterns = table.take_named_entries("name", |value| parse_name_pattern(value, origin));
+    table.finish();
     let checked = patterns.iter().filter(|pattern| pattern.check.is_some());
     let checked_patterns = checked.map(|pattern| pattern.owner.value.clone()).collect();
     let mut services = Vec::new();
@@ -120,9 +115,8 @@ pub(crate) fn parse_dynamic(
         );
         services.insert(0, default);
     }
-    let load_balancers = load_balancers.map(|list| list.parse_list(diagnostics)).unwrap_or_default();
-    let load_balancers =
-        load_balancers.iter().filter_map(|value| parse_load_balancer_domain(value, diagnostics)).collect();
+    let load_balancers = load_balancers.map(|list| list.parse_list()).unwrap_or_default();
+    let load_balancers = load_balancers.iter().filter_map(parse_load_balancer_domain).collect();
     let dynamic = RawDynamicConfig {
         span,
         keys,
@@ -137,13 +131,13 @@ pub(crate) fn parse_dynamic(
 
 /// Parses an element of a dynamic zone's `load_balancers`: a domain such as `elb.amazonaws.com`. A cluster's
 /// CNAME to a name below it is health-checked and steered.
-fn parse_load_balancer_domain(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<Name> {
-    let text = value.parse_non_empty_string(diagnostics)?;
+fn parse_load_balancer_domain(value: &ConfigValue<'_>) -> Option<Name> {
+    let text = value.parse_non_empty_string()?;
     let name = Name::parse(text, Some(&Name::root()))
         .ok()
         .filter(|name| *name != Name::root() && !text.contains('*'));
     if name.is_none() {
-        diagnostics.push(
+        value.report(
             value
                 .invalid_value_error("a domain name")
                 .with_hint("use a name such as `\"elb.amazonaws.com\"`; a name also matches its subdomains"),
@@ -167,11 +161,8 @@ struct RawNamePattern {
 
 /// Parses one `[dynamic.name.…]` entry, which overrides steering settings such as the check, policy and TTL
 /// for the dynamically added names that match its key, such as `app` or `*.apps`.
-fn parse_name_pattern(
-    value: &ConfigValue<'_>,
-    origin: &Name,
-    diagnostics: &mut Vec<Diagnostic>,
-) -> Option<RawNamePattern> {
+fn parse_name_pattern(value: &ConfigValue<'_>, origin: &Name) -> Option<RawNamePattern> {
+    let diagnostics = value.diagnostics();
     let owner = parse_name_in_zone(
         value.key,
         &value.key_span,
@@ -188,24 +179,23 @@ fn parse_name_pattern(
                 .with_hint("use a pattern such as `app`, `\"*.apps\"` or `\"*\"`"),
         );
     }
-    let mut table = value.parse_named_table("name", diagnostics)?;
-    let check = table.take("check").and_then(|value| value.parse_reference(diagnostics));
-    let policy = table.take("policy").map(|value| value.parse_reference(diagnostics));
+    let mut table = value.parse_named_table("name")?;
+    let check = table.take("check").and_then(|value| value.parse_reference());
+    let policy = table.take("policy").map(|value| value.parse_reference());
     let policy = policy.map(|named| named.map_or(ServicePolicy::Invalid, ServicePolicy::Named));
-    let clusters = table.take("clusters").map(|value| policies::parse_cluster_list(&value, diagnostics));
+    let clusters = table.take("clusters").map(|value| policies::parse_cluster_list(&value));
     let ttl_secs = table.take("ttl").and_then(|value| {
-        let ttl = value.parse_duration(diagnostics)?;
+        let ttl = value.parse_duration()?;
         diagnostics.extend(
             (ttl.subsec_millis() != 0).then(|| value.invalid_value_error("a whole number of seconds")),
         );
         Some(value.with_span(u32::try_from(ttl.as_secs()).ok()?))
     });
-    let detect_within = table
-        .take("detect_within")
-        .and_then(|value| Some(value.with_span(value.parse_duration(diagnostics)?)));
-    let ipv6 = table.take("ipv6").and_then(|value| value.parse_enum(&IPV6_MODES, diagnostics));
+    let detect_within =
+        table.take("detect_within").and_then(|value| Some(value.with_span(value.parse_duration()?)));
+    let ipv6 = table.take("ipv6").and_then(|value| value.parse_enum(&IPV6_MODES));
     let distance = default_distance(table.edition());
-    table.finish(diagnostics);
+    table.finish();
     let owner = SpannedValue { value: owner?, span: value.key_span.clone() };
     Some(RawNamePattern { owner, check, policy, clusters, ttl_secs, detect_within, ipv6, distance })
 }
@@ -219,7 +209,7 @@ impl RawNamePattern {
         self,
         default: &RawService,
         writers: &ClusterList,
-        diagnostics: &mut Vec<Diagnostic>,
+        diagnostics: &DiagnosticSink,
     ) -> RawService {
         let clusters = self.clusters.unwrap_or_else(|| writers.clone());
         for key in
@@ -269,13 +259,10 @@ fn policy_for_clusters(
 }
 
 /// Parses one TSIG key name or a list of them. The value of the setting called `keys` must always be a list.
-fn parse_tsig_key_names(
-    value: &ConfigValue<'_>,
-    diagnostics: &mut Vec<Diagnostic>,
-) -> Vec<SpannedValue<Name>> {
+fn parse_tsig_key_names(value: &ConfigValue<'_>) -> Vec<SpannedValue<Name>> {
     let is_single = value.key != "keys" && !value.is_list();
-    let elements = if is_single { vec![value.clone()] } else { value.parse_list(diagnostics) };
-    elements.iter().filter_map(|key| parse_tsig_key_name(key, diagnostics)).collect()
+    let elements = if is_single { vec![value.clone()] } else { value.parse_list() };
+    elements.iter().filter_map(parse_tsig_key_name).collect()
 }
 
 /// Parses `[dynamic.service]`, the default steering for names added by DNS UPDATE, into a service named
@@ -284,22 +271,20 @@ fn parse_default_service(
     mut table: TableReader<'_>,
     origin: &Name,
     clusters: Option<ClusterList>,
-    diagnostics: &mut Vec<Diagnostic>,
 ) -> Option<RawService> {
     let span = table.span().clone();
-    let ttl_secs = take_ttl(&mut table, &span, diagnostics);
-    let detect_within = table
-        .take("detect_within")
-        .and_then(|value| Some(value.with_span(value.parse_duration(diagnostics)?)));
-    let check = table.take("check").and_then(|value| value.parse_reference(diagnostics));
-    let named = table.take("policy").map(|value| value.parse_reference(diagnostics));
-    let answers = super::take_answer_size(&mut table, diagnostics);
-    let sticky = table.take_bool("sticky", diagnostics);
-    let is_servfail = table.take_enum("all_down", &[("serve-all", false), ("servfail", true)], diagnostics);
-    let failback = table.take_enum("failback", &FailbackMode::ALL, diagnostics);
-    let ipv6 = table.take("ipv6").and_then(|value| value.parse_enum(&IPV6_MODES, diagnostics));
+    let ttl_secs = take_ttl(&mut table, &span);
+    let detect_within =
+        table.take("detect_within").and_then(|value| Some(value.with_span(value.parse_duration()?)));
+    let check = table.take("check").and_then(|value| value.parse_reference());
+    let named = table.take("policy").map(|value| value.parse_reference());
+    let answers = super::take_answer_size(&mut table);
+    let sticky = table.take_bool("sticky");
+    let is_servfail = table.take_enum("all_down", &[("serve-all", false), ("servfail", true)]);
+    let failback = table.take_enum("failback", &FailbackMode::ALL);
+    let ipv6 = table.take("ipv6").and_then(|value| value.parse_enum(&IPV6_MODES));
     let distance = default_distance(table.edition());
-    table.finish(diagnostics);
+    table.finish();
     let owner = SpannedValue { value: origin.prepend_label(b"*")?, span };
     let named = named.map(|named| named.map_or(ServicePolicy::Invalid, ServicePolicy::Named));
     let (policy, clusters) = policy_for_clusters(named, clusters?, &owner, distance);

@@ -39,29 +39,25 @@ const CLUSTER_ANSWER_MODES: [(&str, ClusterAnswerMode); 2] =
 
 /// Parses a zone's `expose` setting, which gives each cluster, and optionally each node, its own DNS name. A
 /// string is shorthand for a table with only `names`.
-pub(crate) fn parse_expose(
-    value: &ConfigValue<'_>,
-    diagnostics: &mut Vec<Diagnostic>,
-) -> Option<RawExposeConfig> {
+pub(crate) fn parse_expose(value: &ConfigValue<'_>) -> Option<RawExposeConfig> {
     let span = value.span.clone();
     let is_shorthand = !value.is_table();
-    let mut table =
-        if is_shorthand { value.empty_table() } else { value.parse_table("`expose`", diagnostics)? };
-    let names = if is_shorthand { Some(value.clone()) } else { table.take_required("names", diagnostics) };
-    let include_nodes = names.and_then(|value| value.parse_enum(&NAMES, diagnostics));
-    let cluster_answers = table.take_enum("clusters", &CLUSTER_ANSWER_MODES, diagnostics);
-    let check = table.take("check").and_then(|value| value.parse_reference(diagnostics));
+    let mut table = if is_shorthand { value.empty_table() } else { value.parse_table("`expose`")? };
+    let names = if is_shorthand { Some(value.clone()) } else { table.take_required("names") };
+    let include_nodes = names.and_then(|value| value.parse_enum(&NAMES));
+    let cluster_answers = table.take_enum("clusters", &CLUSTER_ANSWER_MODES);
+    let check = table.take("check").and_then(|value| value.parse_reference());
     let unused_check = check.as_ref().filter(|_| cluster_answers == ClusterAnswerMode::Plain);
     if let Some(unused_check) = unused_check {
         let diagnostic = Diagnostic::warning(
             unused_check.span.clone(),
             "`check` has no effect with `clusters = \"plain\"`, which always returns all nodes",
         );
-        diagnostics.push(diagnostic.with_hint("remove either `check` or `clusters = \"plain\"`"));
+        value.report(diagnostic.with_hint("remove either `check` or `clusters = \"plain\"`"));
     }
-    let ttl_secs = take_ttl(&mut table, &span, diagnostics);
+    let ttl_secs = take_ttl(&mut table, &span);
     if !is_shorthand {
-        table.finish(diagnostics);
+        table.finish();
     }
     Some(RawExposeConfig { span, include_nodes: include_nodes?, cluster_answers, check, ttl_secs })
 }

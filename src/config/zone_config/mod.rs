@@ -133,9 +133,7 @@ pub fn parse_zone_config(
     diagnostics: &mut Vec<Diagnostic>,
 ) -> ZoneConfig {
     let (file, parse_status) =
-        parse_document(source, &schema::ZONE, edition, diagnostics, |table, diagnostics| {
-            parse_root_table(table, origin, diagnostics)
-        });
+        parse_document(source, &schema::ZONE, edition, diagnostics, |table| parse_root_table(table, origin));
     ZoneConfig { parse_status, ..file }
 }
 
@@ -156,37 +154,27 @@ const STATIC_ONLY_KEYS: [(&str, &str); 3] = [
 
 /// Parses the top level of `zones/<origin>.toml`, which holds a zone's steered names, policies and other
 /// settings. If the zone accepts DNS UPDATE, rejects keys that apply only to static zones.
-fn parse_root_table(
-    mut table: TableReader<'_>,
-    origin: &Name,
-    diagnostics: &mut Vec<Diagnostic>,
-) -> ZoneConfig {
+fn parse_root_table(mut table: TableReader<'_>, origin: &Name) -> ZoneConfig {
+    let diagnostics = table.diagnostics();
     let (dynamic, dynamic_services) =
-        table.take("dynamic").and_then(|value| parse_dynamic(&value, origin, diagnostics)).unzip();
+        table.take("dynamic").and_then(|value| parse_dynamic(&value, origin)).unzip();
     for (key, hint) in STATIC_ONLY_KEYS.into_iter().filter(|_| dynamic.is_some()) {
-        table.reject_key(key, &format!("key `{key}` is not valid in a dynamic zone"), hint, diagnostics);
+        table.reject_key(key, &format!("key `{key}` is not valid in a dynamic zone"), hint);
     }
-    let mut services = table.take_named_entries("service", diagnostics, |value, diagnostics| {
-        parse_service(value, origin, diagnostics)
-    });
+    let mut services = table.take_named_entries("service", |value| parse_service(value, origin));
     services.extend(dynamic_services.unwrap_or_default());
-    let policies = table.take_named_entries("policy", diagnostics, parse_policy);
+    let policies = table.take_named_entries("policy", parse_policy);
     for shared_key in ["cluster", "check"] {
         let message = format!("key `{shared_key}` is not valid in a zone's TOML file");
-        table.reject_key(shared_key, &message, "define clusters and checks in clusters.toml", diagnostics);
+        table.reject_key(shared_key, &message, "define clusters and checks in clusters.toml");
     }
-    let challenges = table.take_named_entries("challenge", diagnostics, |value, diagnostics| {
-        parse_challenge(value, origin, diagnostics)
-    });
-    let expose = table.take("expose").and_then(|value| parse_expose(&value, diagnostics));
-    let export = table
-        .take("export")
-        .and_then(|value| Some(value.with_span(value.parse_enum(&EXPORT_MODES, diagnostics)?)));
-    let dnssec = table.take("dnssec").and_then(|value| parse_dnssec(&value, diagnostics));
-    let transfer = table
-        .take_table("transfer", "`[transfer]`", diagnostics)
-        .map(|table| parse_transfer(table, diagnostics));
-    table.finish(diagnostics);
+    let challenges = table.take_named_entries("challenge", |value| parse_challenge(value, origin));
+    let expose = table.take("expose").and_then(|value| parse_expose(&value));
+    let export =
+        table.take("export").and_then(|value| Some(value.with_span(value.parse_enum(&EXPORT_MODES)?)));
+    let dnssec = table.take("dnssec").and_then(|value| parse_dnssec(&value));
+    let transfer = table.take_table("transfer", "`[transfer]`").map(parse_transfer);
+    table.finish();
     reject_case_collisions(policies.iter().map(|policy| &policy.key), "policy", diagnostics);
     ZoneConfig {
         services,
@@ -202,19 +190,16 @@ fn parse_root_table(
 }
 
 /// Parses a zone's `[dnssec]` table into its signing settings. Returns `None` unless `sign` is true.
-fn parse_dnssec(
-    value: &ConfigValue<'_>,
-    diagnostics: &mut Vec<Diagnostic>,
-) -> Option<SpannedValue<SigningPolicy>> {
-    let mut table = value.parse_table("`[dnssec]`", diagnostics)?;
-    let sign = table.take_bool("sign", diagnostics);
-    let algorithm = table.take_enum("algorithm", &DnssecAlgorithm::ALL, diagnostics);
-    let is_split = table.take_enum("keys", &[("one", false), ("two", true)], diagnostics);
-    let proof = table.take_enum("proof", &DenialMethod::ALL, diagnostics);
-    let parent = table.take("parent").map(|value| value.parse_list(diagnostics)).unwrap_or_default();
-    let parent = parent.iter().filter_map(|element| parse_nameserver_address(element, diagnostics)).collect();
-    let withdraws = table.take_bool("withdraw", diagnostics);
-    table.finish(diagnostics);
+fn parse_dnssec(value: &ConfigValue<'_>) -> Option<SpannedValue<SigningPolicy>> {
+    let mut table = value.parse_table("`[dnssec]`")?;
+    let sign = table.take_bool("sign");
+    let algorithm = table.take_enum("algorithm", &DnssecAlgorithm::ALL);
+    let is_split = table.take_enum("keys", &[("one", false), ("two", true)]);
+    let proof = table.take_enum("proof", &DenialMethod::ALL);
+    let parent = table.take("parent").map(|value| value.parse_list()).unwrap_or_default();
+    let parent = parent.iter().filter_map(parse_nameserver_address).collect();
+    let withdraws = table.take_bool("withdraw");
+    table.finish();
     sign.then(|| {
         value.with_span(SigningPolicy {
             algorithm,
@@ -228,46 +213,40 @@ fn parse_dnssec(
 
 /// Parses a `[service.…]` table, which defines a steered DNS name: its TTL, health check and policy for
 /// choosing clusters. The table's key is that name, relative to the zone `origin`.
-fn parse_service(
-    value: &ConfigValue<'_>,
-    origin: &Name,
-    diagnostics: &mut Vec<Diagnostic>,
-) -> Option<RawService> {
+fn parse_service(value: &ConfigValue<'_>, origin: &Name) -> Option<RawService> {
     let owner = parse_name_in_zone(
         value.key,
         &value.key_span,
         origin,
         "define the service in the TOML file of the zone that contains this name",
-        diagnostics,
+        value.diagnostics(),
     );
-    let mut table = value.parse_named_table("service", diagnostics)?;
-    let ttl_secs = take_ttl(&mut table, &value.key_span, diagnostics);
-    let detect_within = table
-        .take("detect_within")
-        .and_then(|value| Some(value.with_span(value.parse_duration(diagnostics)?)));
-    let check = table.take("check").and_then(|value| value.parse_reference(diagnostics));
-    let answers = take_answer_size(&mut table, diagnostics);
-    let spread_answers = take_spread_answers(&mut table, diagnostics);
-    let all_down = table.take("all_down").and_then(|value| parse_all_down(&value, diagnostics));
-    let ipv6 = table.take("ipv6").and_then(|value| value.parse_enum(&IPV6_MODES, diagnostics));
-    let sticky = table.take_bool("sticky", diagnostics);
-    let failback = table.take_enum("failback", &FailbackMode::ALL, diagnostics);
-    let demand = table.take_number("demand", diagnostics);
+    let mut table = value.parse_named_table("service")?;
+    let ttl_secs = take_ttl(&mut table, &value.key_span);
+    let detect_within =
+        table.take("detect_within").and_then(|value| Some(value.with_span(value.parse_duration()?)));
+    let check = table.take("check").and_then(|value| value.parse_reference());
+    let answers = take_answer_size(&mut table);
+    let spread_answers = take_spread_answers(&mut table);
+    let all_down = table.take("all_down").and_then(|value| parse_all_down(&value));
+    let ipv6 = table.take("ipv6").and_then(|value| value.parse_enum(&IPV6_MODES));
+    let sticky = table.take_bool("sticky");
+    let failback = table.take_enum("failback", &FailbackMode::ALL);
+    let demand = table.take_number("demand");
     // With a named policy, `clusters` selects a subset of it. Otherwise it is part of the inline policy.
     let clusters = if table.peek("policy").is_some() { table.take("clusters") } else { None };
-    let clusters = clusters.map(|value| policies::parse_cluster_list(&value, diagnostics));
-    let policy = parse_service_policy(value, owner.as_ref(), &mut table, diagnostics);
-    let bindings = svcb_srv::parse_service_bindings(&mut table, owner.as_ref(), diagnostics);
+    let clusters = clusters.map(|value| policies::parse_cluster_list(&value));
+    let policy = parse_service_policy(value, owner.as_ref(), &mut table);
+    let bindings = svcb_srv::parse_service_bindings(&mut table, owner.as_ref());
     let message = format!("unknown key `alias` in service `{}`", format_value(value.key));
     table.reject_key(
         "alias",
         &message,
         "to point to a CDN, define `[cluster.cdn]` with `target = \"…\"` in clusters.toml and add `cdn` to \
          this service's `clusters`; to mirror another service, use that service's policy",
-        diagnostics,
     );
-    reject_nested_tables(value, &mut table, diagnostics);
-    table.finish(diagnostics);
+    reject_nested_tables(value, &mut table);
+    table.finish();
     Some(RawService {
         owner: SpannedValue { value: owner?, span: value.key_span.clone() },
         policy,
@@ -287,24 +266,24 @@ fn parse_service(
     })
 }
 
-fn take_answer_size(table: &mut TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> AnswerSize {
+fn take_answer_size(table: &mut TableReader<'_>) -> AnswerSize {
     let follows_weights = table.edition() >= Edition::V2 && table.peek("answers").is_none();
-    AnswerSize { max_addresses: table.take_integer("answers", diagnostics), follows_weights }
+    AnswerSize { max_addresses: table.take_integer("answers"), follows_weights }
 }
 
 /// Removes the `spread_answers` key from a service's `table` and returns its value, the number of clusters in
 /// each answer. Adds a note if it is above 1, because resolvers shuffle records and so send some clients to a
 /// more distant cluster.
-fn take_spread_answers(table: &mut TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> u8 {
+fn take_spread_answers(table: &mut TableReader<'_>) -> u8 {
     let span = table.peek("spread_answers").map(|value| value.key_span);
-    let count: u8 = table.take_integer("spread_answers", diagnostics);
+    let count: u8 = table.take_integer("spread_answers");
     if let Some(span) = span.filter(|_| count > 1) {
         let percent = 100.0 * f64::from(count - 1) / f64::from(count);
         let message = format!(
             "resolvers shuffle records, so `spread_answers = {count}` sends up to {percent:.0}% of \
              clients to a more distant cluster even when their nearest cluster is healthy"
         );
-        diagnostics.push(Diagnostic::note(span, message).with_hint(
+        table.report(Diagnostic::note(span, message).with_hint(
             "use `spread_answers` only if clients query steerdns directly (HTTPDNS) or the added latency is \
              acceptable",
         ));
@@ -317,11 +296,7 @@ const IPV6_MODES: [(&str, Ipv6Mode); 2] = [("far", Ipv6Mode::Far), ("off", Ipv6M
 
 /// Reports each unknown table nested in `table`, the contents of the `[service.…]` entry `value`. These
 /// usually come from an unquoted dotted name, as in `[service.play.eu]`.
-fn reject_nested_tables(
-    value: &ConfigValue<'_>,
-    table: &mut TableReader<'_>,
-    diagnostics: &mut Vec<Diagnostic>,
-) {
+fn reject_nested_tables(value: &ConfigValue<'_>, table: &mut TableReader<'_>) {
     for (inner, span) in table.take_remaining_tables() {
         let (outer, inner_key) = (format_value(value.key), format_value(inner));
         let message = format!("unknown key `{inner_key}` in service `{outer}`");
@@ -330,18 +305,17 @@ fn reject_nested_tables(
                 Some(suggestion) => format!("did you mean `{suggestion}`?"),
                 None => format!("quote names that contain dots, as in `[service.\"{outer}.{inner_key}\"]`"),
             };
-        diagnostics.push(Diagnostic::error(span, message).with_hint(hint));
+        value.report(Diagnostic::error(span, message).with_hint(hint));
     }
 }
 
 /// Parses a service's `all_down` setting, which says how to answer when all its clusters are down:
 /// `"serve-all"`, `"servfail"` or `{ fallback = "cluster" }`. Reports any other value and returns `None`.
-fn parse_all_down(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<RawAllDown> {
+fn parse_all_down(value: &ConfigValue<'_>) -> Option<RawAllDown> {
     if value.is_table() {
-        let mut table = value.parse_table("`all_down`", diagnostics)?;
-        let cluster =
-            table.take_required("fallback", diagnostics).and_then(|value| value.parse_reference(diagnostics));
-        table.finish(diagnostics);
+        let mut table = value.parse_table("`all_down`")?;
+        let cluster = table.take_required("fallback").and_then(|value| value.parse_reference());
+        table.finish();
         return cluster.map(RawAllDown::Fallback);
     }
     let text = value.as_str().unwrap_or_default();
@@ -351,7 +325,7 @@ fn parse_all_down(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) ->
         _ => {}
     }
     let diagnostic = value.invalid_value_error("`serve-all`, `servfail` or `{ fallback = \"cluster\" }`");
-    diagnostics.push(match closest_match(text, ["serve-all", "servfail"]) {
+    value.report(match closest_match(text, ["serve-all", "servfail"]) {
         Some(suggestion) => diagnostic.with_hint(format!("did you mean `{suggestion}`?")),
         None if text.is_empty() => diagnostic,
         None => diagnostic.with_hint(format!(
@@ -369,22 +343,21 @@ fn parse_service_policy(
     value: &ConfigValue<'_>,
     owner: Option<&Name>,
     table: &mut TableReader<'_>,
-    diagnostics: &mut Vec<Diagnostic>,
 ) -> ServicePolicy {
     let by_name = table.take("policy");
     let inline_span = table.find_key_in_schema(&schema::POLICY);
     let key = owner.map_or_else(|| format_value(value.key), Name::to_string);
     let key = SpannedValue { value: format!("service {key}").into(), span: value.key_span.clone() };
-    let inline = policies::parse_policy_settings(table, key, diagnostics);
+    let inline = policies::parse_policy_settings(table, key);
     match (by_name, inline_span) {
         (None, _) => ServicePolicy::Inline(Box::new(inline)),
         (Some(by_name), None) => {
-            by_name.parse_reference(diagnostics).map_or(ServicePolicy::Invalid, ServicePolicy::Named)
+            by_name.parse_reference().map_or(ServicePolicy::Invalid, ServicePolicy::Named)
         }
         (Some(by_name), Some(inline_span)) => {
             let diagnostic =
                 Diagnostic::error(inline_span, "a service cannot have both `policy` and inline policy keys");
-            diagnostics.push(diagnostic.with_related(by_name.key_span, "`policy` is set here"));
+            value.report(diagnostic.with_related(by_name.key_span, "`policy` is set here"));
             ServicePolicy::Invalid
         }
     }

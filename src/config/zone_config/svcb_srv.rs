@@ -42,32 +42,26 @@ impl RawServiceBinding {
 pub(crate) fn parse_service_bindings(
     table: &mut TableReader<'_>,
     owner: Option<&Name>,
-    diagnostics: &mut Vec<Diagnostic>,
 ) -> Vec<RawServiceBinding> {
     let mut bindings = Vec::new();
     let values = [(rtype::HTTPS, table.take("https")), (rtype::SVCB, table.take("svcb"))];
     let srv = table.take("srv");
     let Some(owner) = owner else { return bindings };
     for (rtype, value) in values {
-        bindings.extend(value.and_then(|value| parse_svcb_binding(rtype, &value, owner, diagnostics)));
+        bindings.extend(value.and_then(|value| parse_svcb_binding(rtype, &value, owner)));
     }
     if let Some(value) = srv {
-        bindings.extend(parse_srv_bindings(&value, owner, diagnostics));
+        bindings.extend(parse_srv_bindings(&value, owner));
     }
     bindings
 }
 
 /// Parses a service's `https` or `svcb` setting, which requests a record of type `rtype` for `owner`: a
 /// boolean, or a table of parameters. Returns `None` if it is `false` or invalid.
-fn parse_svcb_binding(
-    rtype: u16,
-    value: &ConfigValue<'_>,
-    owner: &Name,
-    diagnostics: &mut Vec<Diagnostic>,
-) -> Option<RawServiceBinding> {
+fn parse_svcb_binding(rtype: u16, value: &ConfigValue<'_>, owner: &Name) -> Option<RawServiceBinding> {
     let service_owner = || SpannedValue { value: owner.clone(), span: value.key_span.clone() };
     if !value.is_table() {
-        let is_enabled = value.parse_bool(diagnostics)?;
+        let is_enabled = value.parse_bool()?;
         let form = BindingRecords::Svcb { target: [0].into(), params: [].into() };
         return is_enabled.then(|| RawServiceBinding {
             owner: service_owner(),
@@ -76,16 +70,16 @@ fn parse_svcb_binding(
             extra_clusters: None,
         });
     }
-    let mut table = value.parse_table(format!("`{}`", value.key), diagnostics)?;
+    let mut table = value.parse_table(format!("`{}`", value.key))?;
     let prefix = table.take("name");
     let record_owner = match &prefix {
-        Some(prefix) => parse_prefixed_owner(prefix, owner, diagnostics),
+        Some(prefix) => parse_prefixed_owner(prefix, owner),
         None => Some(service_owner()),
     };
-    let alpn = table.take("alpn").map(|value| encode_alpn(&value, diagnostics));
-    let port = table.take("port").and_then(|value| value.parse_integer::<u16>(diagnostics));
-    let extra_clusters = parse_extra_clusters(&mut table, diagnostics);
-    table.finish(diagnostics);
+    let alpn = table.take("alpn").map(|value| encode_alpn(&value));
+    let port = table.take("port").and_then(|value| value.parse_integer::<u16>());
+    let extra_clusters = parse_extra_clusters(&mut table);
+    table.finish();
     let mut params = Vec::new();
     if let Some(ids) = alpn.filter(|ids| !ids.is_empty()) {
         append_svc_param(&mut params, SVC_PARAM_ALPN, &ids);
@@ -102,27 +96,23 @@ fn parse_svcb_binding(
 
 /// Parses a service's `srv` setting, which requests SRV records below `owner`: one name such as `_rtmp._tcp`,
 /// a list of names, or a table with `names` and options.
-fn parse_srv_bindings(
-    value: &ConfigValue<'_>,
-    owner: &Name,
-    diagnostics: &mut Vec<Diagnostic>,
-) -> Vec<RawServiceBinding> {
+fn parse_srv_bindings(value: &ConfigValue<'_>, owner: &Name) -> Vec<RawServiceBinding> {
     let mut port = None;
     let mut extra_clusters = None;
     let names = if value.is_table() {
-        let Some(mut table) = value.parse_table("`srv`", diagnostics) else { return Vec::new() };
-        let names = table.take_required("names", diagnostics);
-        port = table.take("port").and_then(|value| value.parse_integer(diagnostics));
-        extra_clusters = parse_extra_clusters(&mut table, diagnostics);
-        table.finish(diagnostics);
-        names.map(|names| names.parse_list(diagnostics)).unwrap_or_default()
+        let Some(mut table) = value.parse_table("`srv`") else { return Vec::new() };
+        let names = table.take_required("names");
+        port = table.take("port").and_then(|value| value.parse_integer());
+        extra_clusters = parse_extra_clusters(&mut table);
+        table.finish();
+        names.map(|names| names.parse_list()).unwrap_or_default()
     } else if value.is_list() {
-        value.parse_list(diagnostics)
+        value.parse_list()
     } else {
         vec![value.clone()]
     };
     let bindings = names.iter().filter_map(|name| {
-        let owner = parse_prefixed_owner(name, owner, diagnostics)?;
+        let owner = parse_prefixed_owner(name, owner)?;
         let (form, extra) = (BindingRecords::Srv { port }, extra_clusters.clone());
         Some(RawServiceBinding { owner, rtype: rtype::SRV, form, extra_clusters: extra })
     });
@@ -131,32 +121,25 @@ fn parse_srv_bindings(
 
 /// Removes and parses the `next` key of `table`: how many backup clusters an HTTPS, SVCB or SRV answer lists
 /// after the one that is best for the client. Returns `None` if the key is absent or invalid.
-fn parse_extra_clusters(
-    table: &mut TableReader<'_>,
-    diagnostics: &mut Vec<Diagnostic>,
-) -> Option<SpannedValue<u8>> {
+fn parse_extra_clusters(table: &mut TableReader<'_>) -> Option<SpannedValue<u8>> {
     let value = table.take("next")?;
-    Some(value.with_span(value.parse_integer(diagnostics)?))
+    Some(value.with_span(value.parse_integer()?))
 }
 
 /// Parses underscore labels such as `_rtmp._tcp`, and prepends them to `owner` (RFC 2782, RFC 9460 §2.3).
-fn parse_prefixed_owner(
-    value: &ConfigValue<'_>,
-    owner: &Name,
-    diagnostics: &mut Vec<Diagnostic>,
-) -> Option<SpannedValue<Name>> {
-    let text = value.parse_non_empty_string(diagnostics)?;
+fn parse_prefixed_owner(value: &ConfigValue<'_>, owner: &Name) -> Option<SpannedValue<Name>> {
+    let text = value.parse_non_empty_string()?;
     let labels = text.split('.');
     let underscored = labels.clone().all(|label| label.len() > 1 && label.starts_with('_'));
     if !underscored || text.contains('\\') {
-        diagnostics.push(value.invalid_value_error("labels that start with `_`, such as `_rtmp._tcp`"));
+        value.report(value.invalid_value_error("labels that start with `_`, such as `_rtmp._tcp`"));
         return None;
     }
     if owner.is_wildcard() {
         let message = format!(
             "cannot add `{text}` below the wildcard `{owner}`: `*` must be the first label of a name"
         );
-        diagnostics.push(
+        value.report(
             Diagnostic::error(value.span.clone(), message)
                 .with_hint("replace the wildcard with a separate service for each name"),
         );
@@ -165,7 +148,7 @@ fn parse_prefixed_owner(
     match Name::parse(text, Some(owner)) {
         Ok(name) => Some(value.with_span(name)),
         Err(error) => {
-            diagnostics.push(Diagnostic::error(
+            value.report(Diagnostic::error(
                 value.span.clone(),
                 format!("invalid name `{}`: {error}", format_value(text)),
             ));
@@ -175,16 +158,16 @@ fn parse_prefixed_owner(
 }
 
 /// Encodes the protocol IDs in `alpn` in wire format, each prefixed by its length (RFC 9460 §7.1.1).
-fn encode_alpn(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Vec<u8> {
+fn encode_alpn(value: &ConfigValue<'_>) -> Vec<u8> {
     let mut bytes = Vec::new();
-    for element in value.parse_list(diagnostics) {
-        let Some(id) = element.parse_non_empty_string(diagnostics) else { continue };
+    for element in value.parse_list() {
+        let Some(id) = element.parse_non_empty_string() else { continue };
         match u8::try_from(id.len()) {
             Ok(len) => {
                 bytes.push(len);
                 bytes.extend(id.as_bytes());
             }
-            Err(_) => diagnostics.push(element.invalid_value_error("a protocol ID of at most 255 bytes")),
+            Err(_) => value.report(element.invalid_value_error("a protocol ID of at most 255 bytes")),
         }
     }
     bytes

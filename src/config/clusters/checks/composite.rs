@@ -41,20 +41,19 @@ pub(super) fn parse_composite_check(
     table: &mut TableReader<'_>,
     mode: CompositeMode,
     has_port: bool,
-    diagnostics: &mut Vec<Diagnostic>,
 ) -> RawComposite {
-    let list = table.take_required("of", diagnostics);
+    let list = table.take_required("of");
     let span = list.as_ref().map_or_else(|| table.span().clone(), |value| value.span.clone());
-    let elements = list.map(|value| value.parse_list(diagnostics));
+    let elements = list.map(|value| value.parse_list());
     let elements = elements.unwrap_or_default();
     if elements.len() > MEMBERS_MAX {
-        diagnostics.push(
+        table.report(
             Diagnostic::error(span.clone(), format!("too many checks in `of`: {}", elements.len()))
                 .with_hint(format!("the maximum is {MEMBERS_MAX}")),
         );
     }
     let mut members: Vec<SpannedValue<Arc<str>>> = Vec::new();
-    let references: Vec<_> = elements.iter().filter_map(|value| value.parse_reference(diagnostics)).collect();
+    let references: Vec<_> = elements.iter().filter_map(|value| value.parse_reference()).collect();
     for reference in references {
         match members.iter().find(|member| member.value == reference.value) {
             Some(first) => {
@@ -62,24 +61,24 @@ pub(super) fn parse_composite_check(
                     reference.span,
                     format!("duplicate check `{}` in `of`", reference.value),
                 );
-                diagnostics.push(diagnostic.with_related(first.span.clone(), "first listed here"));
+                table.report(diagnostic.with_related(first.span.clone(), "first listed here"));
             }
             None => members.push(reference),
         }
     }
     let member_count = u8::try_from(members.len().min(MEMBERS_MAX)).unwrap_or(u8::MAX).max(1);
     let raw_least = match mode {
-        CompositeMode::AtLeast => table.take_required("least", diagnostics),
+        CompositeMode::AtLeast => table.take_required("least"),
         CompositeMode::All | CompositeMode::Any => {
             let message = "key `least` is only valid for a check of kind `at-least`";
-            table.reject_key("least", message, "set `kind = \"at-least\"`, or remove `least`", diagnostics);
+            table.reject_key("least", message, "set `kind = \"at-least\"`, or remove `least`");
             None
         }
     };
     let count = raw_least.and_then(|value| {
-        let count = value.parse_integer::<u8>(diagnostics)?;
+        let count = value.parse_integer::<u8>()?;
         if count > member_count {
-            diagnostics.push(value.invalid_value_error(&format!("an integer from 1 to {member_count}")));
+            table.report(value.invalid_value_error(&format!("an integer from 1 to {member_count}")));
         }
         Some(count)
     });
@@ -95,7 +94,7 @@ pub(super) fn parse_composite_check(
             true => format!("set `{probe_key}` on the checks listed in `of` instead"),
             false => format!("set `{probe_key}` on {} instead", format_list(&names, "and")),
         };
-        table.reject_key(probe_key, &message, &hint, diagnostics);
+        table.reject_key(probe_key, &message, &hint);
     }
     RawComposite { members, min_up, has_port, span }
 }

@@ -20,11 +20,7 @@ pub struct ClientIdentityFiles {
 }
 
 /// Parses `proxy_protocol`, which is allowed only for checks that use TCP.
-pub(super) fn parse_proxy_protocol(
-    table: &mut TableReader<'_>,
-    kind: &CheckKind,
-    diagnostics: &mut Vec<Diagnostic>,
-) -> Option<ProxyProtocol> {
+pub(super) fn parse_proxy_protocol(table: &mut TableReader<'_>, kind: &CheckKind) -> Option<ProxyProtocol> {
     const NAME: &str = "proxy_protocol";
     if !kind.uses_tcp() {
         let (reason, hint) = match kind {
@@ -37,17 +33,12 @@ pub(super) fn parse_proxy_protocol(
             }
             _ => (format!("a check of kind `{}` does not use TCP", kind.as_str()), "remove `proxy_protocol`"),
         };
-        table.reject_key(
-            NAME,
-            &format!("`{NAME}` requires a TCP connection, but {reason}"),
-            hint,
-            diagnostics,
-        );
+        table.reject_key(NAME, &format!("`{NAME}` requires a TCP connection, but {reason}"), hint);
         if !matches!(kind, CheckKind::Dns(_)) {
             return None;
         }
     }
-    table.take(NAME)?.parse_enum(&VERSIONS, diagnostics)
+    table.take(NAME)?.parse_enum(&VERSIONS)
 }
 
 /// Parses `client_certificate` and `client_key`, the PEM files with which a health check authenticates over
@@ -56,7 +47,6 @@ pub(super) fn parse_proxy_protocol(
 pub(super) fn parse_client_identity(
     table: &mut TableReader<'_>,
     kind: &CheckKind,
-    diagnostics: &mut Vec<Diagnostic>,
 ) -> Option<ClientIdentityFiles> {
     let is_web =
         matches!(kind, CheckKind::Hls(_) | CheckKind::Flv(_) | CheckKind::Whip(_) | CheckKind::Grpc(_));
@@ -65,26 +55,23 @@ pub(super) fn parse_client_identity(
     }
     let (certificate, key) = (table.take("client_certificate"), table.take("client_key"));
     if certificate.is_none() && key.is_some() {
-        table.report_missing("client_certificate", diagnostics);
+        table.report_missing("client_certificate");
     }
-    let certificate = certificate.and_then(|value| parse_pem_path(&value, diagnostics));
-    let key = key.map_or_else(|| certificate.clone(), |value| parse_pem_path(&value, diagnostics));
+    let certificate = certificate.and_then(|value| parse_pem_path(&value));
+    let key = key.map_or_else(|| certificate.clone(), |value| parse_pem_path(&value));
     Some(ClientIdentityFiles { certificate: certificate?, key: key? })
 }
 
 /// Parses the path of a PEM file. Rejects pasted PEM text here, because a "file not found" error would echo
 /// it.
-fn parse_pem_path(
-    value: &ConfigValue<'_>,
-    diagnostics: &mut Vec<Diagnostic>,
-) -> Option<SpannedValue<PathBuf>> {
+fn parse_pem_path(value: &ConfigValue<'_>) -> Option<SpannedValue<PathBuf>> {
     if value.as_str().is_some_and(|text| text.contains("-----BEGIN")) {
         let diagnostic = Diagnostic::error(
             value.span.clone(),
             format!("`{}` must be a file path, not inline PEM data", value.key),
         );
-        diagnostics.push(diagnostic.with_hint("save the PEM data to a file and use that file's path"));
+        value.report(diagnostic.with_hint("save the PEM data to a file and use that file's path"));
         return None;
     }
-    value.parse_path(diagnostics)
+    value.parse_path()
 }

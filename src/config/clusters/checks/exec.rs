@@ -9,35 +9,27 @@ use steerdns_core::health::check::{EXEC_VARIABLES, ExecCheck};
 const ARGS_MAX: usize = 64;
 
 /// Parses the keys specific to an `exec` check. The command is empty if `command` is missing.
-pub(super) fn parse_exec_check(table: &mut TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> ExecCheck {
-    let command = table
-        .take_required("command", diagnostics)
-        .map(|value| parse_command(&value, diagnostics))
-        .unwrap_or_default();
-    let load = table.take_string("load", diagnostics).value.into();
-    let unknown_fails = table.take_enum("unknown", &[("stands", false), ("fails", true)], diagnostics);
+pub(super) fn parse_exec_check(table: &mut TableReader<'_>) -> ExecCheck {
+    let command = table.take_required("command").map(|value| parse_command(&value)).unwrap_or_default();
+    let load = table.take_string("load").value.into();
+    let unknown_fails = table.take_enum("unknown", &[("stands", false), ("fails", true)]);
     ExecCheck { command, load_label: load, unknown_is_failure: unknown_fails }
 }
 
 /// Parses an `exec` health check's `command` into the program path followed by its arguments.
-fn parse_command(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Vec<String> {
-    let args = command_elements(value, diagnostics);
+fn parse_command(value: &ConfigValue<'_>) -> Vec<String> {
+    let args = command_elements(value);
     let args = args.iter().enumerate();
-    args.filter_map(|(index, arg)| {
-        if index == 0 { parse_program_path(arg, diagnostics) } else { parse_argument(arg, diagnostics) }
-    })
-    .collect()
+    args.filter_map(|(index, arg)| if index == 0 { parse_program_path(arg) } else { parse_argument(arg) })
+        .collect()
 }
 
 /// Returns the elements of an `exec` health check's `command`: the program and its arguments. Reports and
 /// truncates a list that is too long.
-pub(crate) fn command_elements<'d>(
-    value: &ConfigValue<'d>,
-    diagnostics: &mut Vec<Diagnostic>,
-) -> Vec<ConfigValue<'d>> {
-    let mut args = value.parse_list(diagnostics);
+pub(crate) fn command_elements<'d>(value: &ConfigValue<'d>) -> Vec<ConfigValue<'d>> {
+    let mut args = value.parse_list();
     if args.len() > ARGS_MAX {
-        diagnostics.push(Diagnostic::error(value.span.clone(), "`command` must have at most 64 elements"));
+        value.report(Diagnostic::error(value.span.clone(), "`command` must have at most 64 elements"));
     }
     args.truncate(ARGS_MAX);
     args
@@ -45,8 +37,8 @@ pub(crate) fn command_elements<'d>(
 
 /// Parses the path of the program that an `exec` health check runs. It must be absolute, so that neither PATH
 /// nor the working directory matters.
-pub(crate) fn parse_program_path(arg: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<String> {
-    let text = arg.parse_non_empty_string(diagnostics)?;
+pub(crate) fn parse_program_path(arg: &ConfigValue<'_>) -> Option<String> {
+    let text = arg.parse_non_empty_string()?;
     if text.starts_with('/') && !text.ends_with('/') {
         return Some(text.into());
     }
@@ -54,17 +46,17 @@ pub(crate) fn parse_program_path(arg: &ConfigValue<'_>, diagnostics: &mut Vec<Di
         true => "use one list element per argument, as in `[\"/bin/sh\", \"-c\", \"…\"]`",
         false => "use the program's full path, starting with `/`",
     };
-    diagnostics.push(arg.invalid_value_error("an absolute path to a program").with_hint(hint));
+    arg.report(arg.invalid_value_error("an absolute path to a program").with_hint(hint));
     None
 }
 
 /// Parses one command-line argument of an `exec` health check, and validates its `${NAME}` variables, which
 /// expand to properties of the node being checked, such as its address.
-fn parse_argument(arg: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<String> {
-    let text = arg.parse_string(diagnostics)?;
+fn parse_argument(arg: &ConfigValue<'_>) -> Option<String> {
+    let text = arg.parse_string()?;
     for part in text.split("${").skip(1) {
         let Some((name, _)) = part.split_once('}') else {
-            diagnostics.push(Diagnostic::warning(
+            arg.report(Diagnostic::warning(
                 arg.span.clone(),
                 "`command` contains an unclosed `${`, which is passed to the program unchanged",
             ));
@@ -78,7 +70,7 @@ fn parse_argument(arg: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> O
                     format_list(&EXEC_VARIABLES.map(|name| format!("${{{name}}}")), "and")
                 ),
             };
-            diagnostics.push(
+            arg.report(
                 Diagnostic::error(arg.span.clone(), "unknown `${…}` variable in `command`").with_hint(hint),
             );
             return None;
@@ -89,7 +81,7 @@ fn parse_argument(arg: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> O
             arg.span.clone(),
             format!("`${name}` is not expanded because `command` does not run in a shell"),
         );
-        diagnostics.push(diagnostic.with_hint(format!("use `${{{name}}}`")));
+        arg.report(diagnostic.with_hint(format!("use `${{{name}}}`")));
         return None;
     }
     Some(text.into())

@@ -1,7 +1,7 @@
 //! Parses `expect` and `load` of HTTP(S) checks: the required response, and where it reports the node's load.
 
 use super::request::parse_header;
-use crate::diagnostic::{Diagnostic, SourceSpan};
+use crate::diagnostic::{Diagnostic, DiagnosticSink, SourceSpan};
 use crate::document::{ConfigValue, TableReader};
 use crate::text::wording::format_value;
 use steerdns_core::health::check::{ExpectedJsonValue, HttpMethod};
@@ -17,23 +17,18 @@ pub(super) struct ExpectedResponse {
 
 /// Parses the `expect` table of an HTTP(S) health check: the status codes, body text, headers and JSON values
 /// that a healthy response has. Reports conditions on the body if `method` is HEAD.
-pub(super) fn parse_expected_response(
-    mut table: TableReader<'_>,
-    method: HttpMethod,
-    diagnostics: &mut Vec<Diagnostic>,
-) -> ExpectedResponse {
-    let status = table.take("status").map(|value| parse_status_ranges(&value, diagnostics));
+pub(super) fn parse_expected_response(mut table: TableReader<'_>, method: HttpMethod) -> ExpectedResponse {
+    let diagnostics = table.diagnostics();
+    let status = table.take("status").map(|value| parse_status_ranges(&value));
     let body_value = table.take("body");
-    let body =
-        body_value.as_ref().and_then(|value| value.parse_non_empty_string(diagnostics)).map(String::from);
-    let headers = table.take("header").map(|value| value.parse_entries(diagnostics)).unwrap_or_default();
-    let headers = headers.iter().filter_map(|entry| parse_header(entry, diagnostics)).collect();
+    let body = body_value.as_ref().and_then(|value| value.parse_non_empty_string()).map(String::from);
+    let headers = table.take("header").map(|value| value.parse_entries()).unwrap_or_default();
+    let headers = headers.iter().filter_map(parse_header).collect();
     let json_value = table.take("json");
-    let json =
-        json_value.as_ref().map(|value| parse_json_expectations(value, diagnostics)).unwrap_or_default();
+    let json = json_value.as_ref().map(parse_json_expectations).unwrap_or_default();
     let status = status
         .unwrap_or_else(|| table.default_value("status", |default| Some(vec![parse_status_range(default)?])));
-    table.finish(diagnostics);
+    table.finish();
     for value in [body_value, json_value].into_iter().flatten() {
         reject_body_key_for_head(&value.key_span, value.key, method, diagnostics);
     }
@@ -41,12 +36,7 @@ pub(super) fn parse_expected_response(
 }
 
 /// Reports `key`, which inspects the response body, if `method` is HEAD: responses to HEAD have no body.
-fn reject_body_key_for_head(
-    span: &SourceSpan,
-    key: &str,
-    method: HttpMethod,
-    diagnostics: &mut Vec<Diagnostic>,
-) {
+fn reject_body_key_for_head(span: &SourceSpan, key: &str, method: HttpMethod, diagnostics: &DiagnosticSink) {
     if method == HttpMethod::Head {
         let message = format!("`{key}` requires a response body, but `HEAD` responses have none");
         let diagnostic = Diagnostic::error(span.clone(), message);
@@ -56,21 +46,18 @@ fn reject_body_key_for_head(
 
 /// Parses the TOML table of conditions that an HTTP health check sets on a JSON response body. Returns each
 /// JSON pointer with the string, number or boolean expected there, and reports and skips invalid entries.
-pub(crate) fn parse_json_expectations(
-    value: &ConfigValue<'_>,
-    diagnostics: &mut Vec<Diagnostic>,
-) -> Vec<(String, ExpectedJsonValue)> {
-    let entries = value.parse_entries(diagnostics);
+pub(crate) fn parse_json_expectations(value: &ConfigValue<'_>) -> Vec<(String, ExpectedJsonValue)> {
+    let entries = value.parse_entries();
     let entry = |entry: &ConfigValue<'_>| {
-        validate_json_pointer(entry.key, &entry.key_span, diagnostics)?;
+        validate_json_pointer(entry.key, &entry.key_span, value.diagnostics())?;
         let expected = if entry.is_bool() {
-            ExpectedJsonValue::Boolean(entry.parse_bool(diagnostics)?)
+            ExpectedJsonValue::Boolean(entry.parse_bool()?)
         } else if entry.is_number() {
-            ExpectedJsonValue::Number(entry.parse_number(diagnostics)?)
+            ExpectedJsonValue::Number(entry.parse_number()?)
         } else if let Some(text) = entry.as_str() {
             ExpectedJsonValue::String(text.into())
         } else {
-            diagnostics.push(entry.invalid_value_error("a string, a number or a boolean"));
+            value.report(entry.invalid_value_error("a string, a number or a boolean"));
             return None;
         };
         Some((entry.key.into(), expected))
@@ -80,7 +67,7 @@ pub(crate) fn parse_json_expectations(
 
 /// Validates a JSON pointer (RFC 6901 §3): empty, or `/` before each token, with `~` escaped as `~0` and `/`
 /// as `~1`. Returns `None` if it is invalid.
-fn validate_json_pointer(text: &str, span: &SourceSpan, diagnostics: &mut Vec<Diagnostic>) -> Option<()> {
+fn validate_json_pointer(text: &str, span: &SourceSpan, diagnostics: &DiagnosticSink) -> Option<()> {
     if !text.is_empty() && !text.starts_with('/') {
         let diagnostic =
             Diagnostic::error(span.clone(), format!("invalid JSON pointer `{}`", format_value(text)));
@@ -99,18 +86,15 @@ fn validate_json_pointer(text: &str, span: &SourceSpan, diagnostics: &mut Vec<Di
 
 /// Parses an HTTP check's `load` table, which says where the response body reports the node's load (a JSON
 /// pointer or a Prometheus metric) and what its maximum is.
-pub(super) fn parse_load_source(
-    value: &ConfigValue<'_>,
-    method: HttpMethod,
-    diagnostics: &mut Vec<Diagnostic>,
-) -> Option<LoadSource> {
-    let mut table = value.parse_table("`load`", diagnostics)?;
+pub(super) fn parse_load_source(value: &ConfigValue<'_>, method: HttpMethod) -> Option<LoadSource> {
+    let diagnostics = value.diagnostics();
+    let mut table = value.parse_table("`load`")?;
     reject_body_key_for_head(&value.key_span, value.key, method, diagnostics);
     let json = table.take("json");
     let prometheus = table.take("prometheus");
-    let max = table.take_required("max", diagnostics).and_then(|value| value.parse_number(diagnostics));
-    let rate = table.take_bool("rate", diagnostics);
-    let client_baseline = take_client_baseline(&mut table, diagnostics);
+    let max = table.take_required("max").and_then(|value| value.parse_number());
+    let rate = table.take_bool("rate");
+    let client_baseline = take_client_baseline(&mut table);
     if rate && client_baseline.is_some() {
         let message = "`load` cannot have both `clients = true` and `rate = true`";
         let hint =
@@ -118,11 +102,11 @@ pub(super) fn parse_load_source(
         diagnostics.push(Diagnostic::error(value.key_span.clone(), message).with_hint(hint));
     }
     let metric = match (json, prometheus) {
-        (Some(json), None) => json.parse_string(diagnostics).and_then(|text| {
+        (Some(json), None) => json.parse_string().and_then(|text| {
             validate_json_pointer(text, &json.span, diagnostics)?;
             Some(LoadMetric::Json(text.into()))
         }),
-        (None, Some(prometheus)) => prometheus.parse_string(diagnostics).and_then(|text| {
+        (None, Some(prometheus)) => prometheus.parse_string().and_then(|text| {
             let series = PrometheusSeries::parse(text).map(LoadMetric::Prometheus);
             if series.is_none() {
                 let diagnostic = prometheus.invalid_value_error("a metric name with optional labels");
@@ -134,7 +118,7 @@ pub(super) fn parse_load_source(
             series
         }),
         (None, None) => {
-            table.report_missing("json", diagnostics);
+            table.report_missing("json");
             None
         }
         (Some(_), Some(prometheus)) => {
@@ -144,42 +128,39 @@ pub(super) fn parse_load_source(
             None
         }
     };
-    table.finish(diagnostics);
+    table.finish();
     Some(LoadSource { metric: metric?, max: max?, is_rate: rate, client_baseline })
 }
 
 /// Takes the `clients` and `baseline` keys from an HTTP check's `load` table. With `clients = true`, the load
 /// value counts connected clients, and this returns `baseline`, the count that an idle node reports. Returns
 /// `None` otherwise.
-fn take_client_baseline(table: &mut TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<u32> {
-    let counts_clients = table.take_bool("clients", diagnostics);
+fn take_client_baseline(table: &mut TableReader<'_>) -> Option<u32> {
+    let counts_clients = table.take_bool("clients");
     if !counts_clients {
         let hint = "add `clients = true`, or remove `baseline`";
-        table.reject_key("baseline", "`baseline` has no effect without `clients = true`", hint, diagnostics);
+        table.reject_key("baseline", "`baseline` has no effect without `clients = true`", hint);
     }
-    let baseline: u32 = table.take_integer("baseline", diagnostics);
+    let baseline: u32 = table.take_integer("baseline");
     counts_clients.then_some(baseline)
 }
 
 /// Parses `200`, `"200-299"` or a list of these into inclusive ranges of status codes.
-pub(crate) fn parse_status_ranges(
-    value: &ConfigValue<'_>,
-    diagnostics: &mut Vec<Diagnostic>,
-) -> Vec<(u16, u16)> {
-    let elements = if value.is_list() { value.parse_list(diagnostics) } else { vec![value.clone()] };
-    elements.iter().filter_map(|element| parse_status_element(element, diagnostics)).collect()
+pub(crate) fn parse_status_ranges(value: &ConfigValue<'_>) -> Vec<(u16, u16)> {
+    let elements = if value.is_list() { value.parse_list() } else { vec![value.clone()] };
+    elements.iter().filter_map(parse_status_element).collect()
 }
 
 /// Parses one HTTP status code or range that a health check accepts, such as `200` or `"200-299"`, into
 /// inclusive bounds. Reports an error and returns `None` if it is invalid.
-fn parse_status_element(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<(u16, u16)> {
+fn parse_status_element(value: &ConfigValue<'_>) -> Option<(u16, u16)> {
     let range = match (value.as_integer(), value.as_str()) {
         (Some(code), _) => parse_status_range(&code.to_string()),
         (None, text) => text.and_then(parse_status_range),
     };
     if range.is_none() {
         let diagnostic = value.invalid_value_error("a status code or range from 100 to 599");
-        diagnostics.push(diagnostic.with_hint("for example, `\"200-299\"` or `[200, \"301-302\"]`"));
+        value.report(diagnostic.with_hint("for example, `\"200-299\"` or `[200, \"301-302\"]`"));
     }
     range
 }

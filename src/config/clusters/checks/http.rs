@@ -15,25 +15,21 @@ const VERSIONS: [(&str, HttpVersion); 3] =
 const METHODS: [(&str, HttpMethod); 2] = [("GET", HttpMethod::Get), ("HEAD", HttpMethod::Head)];
 
 /// Parses an `http` or `https` check, except for its TLS settings.
-pub(super) fn parse_http_check(table: &mut TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> HttpCheck {
-    let method = table.take_enum("method", &METHODS, diagnostics);
-    let path = table.take("path").and_then(|value| parse_request_path(&value, diagnostics));
-    let expect =
-        parse_expected_response(table.take_table_or_default("expect", diagnostics), method, diagnostics);
+pub(super) fn parse_http_check(table: &mut TableReader<'_>) -> HttpCheck {
+    let method = table.take_enum("method", &METHODS);
+    let path = table.take("path").and_then(|value| parse_request_path(&value));
+    let expect = parse_expected_response(table.take_table_or_default("expect"), method);
     HttpCheck {
-        version: table.take_enum("http", &VERSIONS, diagnostics),
+        version: table.take_enum("http", &VERSIONS),
         method,
         path: path.unwrap_or_else(|| table.default_value("path", |default| Some(default.into()))),
-        host: table.take("host").and_then(|value| parse_request_host(&value, diagnostics)),
-        headers: table
-            .take("headers")
-            .map(|value| parse_request_headers(&value, diagnostics))
-            .unwrap_or_default(),
+        host: table.take("host").and_then(|value| parse_request_host(&value)),
+        headers: table.take("headers").map(|value| parse_request_headers(&value)).unwrap_or_default(),
         status: expect.status,
         body: expect.body,
         expect_headers: expect.headers,
         json: expect.json,
-        load: table.take("load").and_then(|value| parse_load_source(&value, method, diagnostics)),
+        load: table.take("load").and_then(|value| parse_load_source(&value, method)),
     }
 }
 
@@ -42,33 +38,24 @@ pub(super) fn parse_http_check(table: &mut TableReader<'_>, diagnostics: &mut Ve
 pub(super) fn parse_tls_settings(
     table: &mut TableReader<'_>,
     roots: &mut Option<SpannedValue<PathBuf>>,
-    diagnostics: &mut Vec<Diagnostic>,
 ) -> CheckTlsConfig {
-    let sni = table.take("sni").and_then(|value| parse_request_host(&value, diagnostics));
-    let verify = table.take_bool("verify", diagnostics);
-    *roots = table.take("roots").and_then(|value| value.parse_path(diagnostics));
+    let sni = table.take("sni").and_then(|value| parse_request_host(&value));
+    let verify = table.take_bool("verify");
+    *roots = table.take("roots").and_then(|value| value.parse_path());
     if let Some(roots) = roots.as_ref().filter(|_| !verify) {
         let diagnostic = Diagnostic::error(roots.span.clone(), "`roots` has no effect with `verify = false`");
-        diagnostics.push(diagnostic.with_hint("remove `roots`, or set `verify = true`"));
+        table.report(diagnostic.with_hint("remove `roots`, or set `verify = true`"));
     }
-    CheckTlsConfig {
-        sni,
-        verify,
-        roots: None,
-        expires_within: table.take_duration("expires_within", diagnostics),
-    }
+    CheckTlsConfig { sni, verify, roots: None, expires_within: table.take_duration("expires_within") }
 }
 
 /// Parses the ALPN protocols that a `tls` check offers (RFC 7301 §3.1: 1 to 255 bytes each).
-pub(super) fn parse_alpn_protocols(
-    value: &ConfigValue<'_>,
-    diagnostics: &mut Vec<Diagnostic>,
-) -> Vec<String> {
-    let elements = value.parse_list(diagnostics);
+pub(super) fn parse_alpn_protocols(value: &ConfigValue<'_>) -> Vec<String> {
+    let elements = value.parse_list();
     let protocol = |element: &ConfigValue<'_>| {
-        let text = element.parse_non_empty_string(diagnostics)?;
+        let text = element.parse_non_empty_string()?;
         if text.len() > 255 {
-            diagnostics.push(element.invalid_value_error("a protocol ID of at most 255 bytes"));
+            value.report(element.invalid_value_error("a protocol ID of at most 255 bytes"));
             return None;
         }
         Some(text.to_owned())

@@ -18,99 +18,71 @@ type RootsPath = Option<SpannedValue<PathBuf>>;
 
 /// Parses the keys specific to an HLS health check, and stores the path of its root certificate file in
 /// `roots`. Reports a `max_age` with `live = false`.
-pub(super) fn parse_hls_check(
-    table: &mut TableReader<'_>,
-    roots: &mut RootsPath,
-    diagnostics: &mut Vec<Diagnostic>,
-) -> HlsCheck {
-    let path = parse_required_path(table, diagnostics);
-    let resource = parse_http_resource(table, path, roots, diagnostics);
-    let live = table.take_bool("live", diagnostics);
+pub(super) fn parse_hls_check(table: &mut TableReader<'_>, roots: &mut RootsPath) -> HlsCheck {
+    let path = parse_required_path(table);
+    let resource = parse_http_resource(table, path, roots);
+    let live = table.take_bool("live");
     let max_age_value = table.take("max_age");
-    let max_age = max_age_value.as_ref().and_then(|value| value.parse_duration(diagnostics));
+    let max_age = max_age_value.as_ref().and_then(|value| value.parse_duration());
     if let Some(value) = max_age_value.filter(|_| !live) {
         let diagnostic = Diagnostic::error(value.key_span, "`max_age` has no effect with `live = false`");
-        diagnostics.push(diagnostic.with_hint("remove `max_age`, or set `live = true`"));
+        table.report(diagnostic.with_hint("remove `max_age`, or set `live = true`"));
     }
     HlsCheck { resource, live, max_age }
 }
 
 /// Parses the keys specific to an HTTP-FLV health check: the HTTP request and the minimum number of FLV tags
 /// to receive. Stores the path of its root certificate file in `roots`.
-pub(super) fn parse_flv_check(
-    table: &mut TableReader<'_>,
-    roots: &mut RootsPath,
-    diagnostics: &mut Vec<Diagnostic>,
-) -> FlvCheck {
-    let path = parse_required_path(table, diagnostics);
-    FlvCheck {
-        resource: parse_http_resource(table, path, roots, diagnostics),
-        min_tags: table.take_integer("tags", diagnostics),
-    }
+pub(super) fn parse_flv_check(table: &mut TableReader<'_>, roots: &mut RootsPath) -> FlvCheck {
+    let path = parse_required_path(table);
+    FlvCheck { resource: parse_http_resource(table, path, roots), min_tags: table.take_integer("tags") }
 }
 
 /// Parses the keys specific to a WHIP (WebRTC ingest) health check: the HTTP request, `post` and the bearer
 /// token. Stores the path of its root certificate file in `roots`.
-pub(super) fn parse_whip_check(
-    table: &mut TableReader<'_>,
-    roots: &mut RootsPath,
-    diagnostics: &mut Vec<Diagnostic>,
-) -> WhipCheck {
-    let path = parse_required_path(table, diagnostics);
-    let resource = parse_http_resource(table, path, roots, diagnostics);
-    let post = table.take_bool("post", diagnostics);
-    let token = table.take("token").and_then(|value| parse_bearer_token(&value, diagnostics));
+pub(super) fn parse_whip_check(table: &mut TableReader<'_>, roots: &mut RootsPath) -> WhipCheck {
+    let path = parse_required_path(table);
+    let resource = parse_http_resource(table, path, roots);
+    let post = table.take_bool("post");
+    let token = table.take("token").and_then(|value| parse_bearer_token(&value));
     WhipCheck { resource, post, token }
 }
 
 /// Parses the keys specific to a gRPC health check, and stores the path of its root certificate file in
 /// `roots`. The request path is fixed, and `service` defaults to empty.
-pub(super) fn parse_grpc_check(
-    table: &mut TableReader<'_>,
-    roots: &mut RootsPath,
-    diagnostics: &mut Vec<Diagnostic>,
-) -> GrpcCheck {
-    let resource = parse_http_resource(table, GRPC_PATH.into(), roots, diagnostics);
-    let service = table.take("service").and_then(|value| value.parse_string(diagnostics)).unwrap_or_default();
+pub(super) fn parse_grpc_check(table: &mut TableReader<'_>, roots: &mut RootsPath) -> GrpcCheck {
+    let resource = parse_http_resource(table, GRPC_PATH.into(), roots);
+    let service = table.take("service").and_then(|value| value.parse_string()).unwrap_or_default();
     GrpcCheck { resource, service: service.into() }
 }
 
 /// Takes a media health check's required `path` key as a percent-encoded HTTP request path. Reports a missing
 /// or invalid one and returns an empty string.
-fn parse_required_path(table: &mut TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> String {
-    table
-        .take_required("path", diagnostics)
-        .and_then(|value| parse_request_path(&value, diagnostics))
-        .unwrap_or_default()
+fn parse_required_path(table: &mut TableReader<'_>) -> String {
+    table.take_required("path").and_then(|value| parse_request_path(&value)).unwrap_or_default()
 }
 
 /// Takes a health check's `host`, `headers` and TLS settings from `table`, for HTTP requests to `path`.
 /// Stores the path of the root certificate file in `roots`.
-fn parse_http_resource(
-    table: &mut TableReader<'_>,
-    path: String,
-    roots: &mut RootsPath,
-    diagnostics: &mut Vec<Diagnostic>,
-) -> HttpResource {
-    let host = table.take("host").and_then(|value| parse_request_host(&value, diagnostics));
-    let headers =
-        table.take("headers").map(|value| parse_request_headers(&value, diagnostics)).unwrap_or_default();
-    let uses_tls = table.take_bool("tls", diagnostics);
+fn parse_http_resource(table: &mut TableReader<'_>, path: String, roots: &mut RootsPath) -> HttpResource {
+    let host = table.take("host").and_then(|value| parse_request_host(&value));
+    let headers = table.take("headers").map(|value| parse_request_headers(&value)).unwrap_or_default();
+    let uses_tls = table.take_bool("tls");
     if !uses_tls {
         for key in TLS_KEYS {
             let message = format!("`{key}` has no effect without TLS");
-            table.reject_key(key, &message, "set `tls = true`, or remove this key", diagnostics);
+            table.reject_key(key, &message, "set `tls = true`, or remove this key");
         }
     }
-    let tls = parse_tls_settings(table, roots, diagnostics);
+    let tls = parse_tls_settings(table, roots);
     HttpResource { path, host, headers, tls: uses_tls.then_some(tls) }
 }
 
 /// Parses a bearer token (RFC 6750 §2.1).
-fn parse_bearer_token(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<String> {
-    let text = value.parse_non_empty_string(diagnostics)?;
+fn parse_bearer_token(value: &ConfigValue<'_>) -> Option<String> {
+    let text = value.parse_non_empty_string()?;
     if !text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._~+/=".contains(&byte)) {
-        diagnostics.push(value.invalid_value_error("a bearer token (letters, digits and `-._~+/=`)"));
+        value.report(value.invalid_value_error("a bearer token (letters, digits and `-._~+/=`)"));
         return None;
     }
     Some(text.into())

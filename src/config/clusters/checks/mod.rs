@@ -116,41 +116,38 @@ const KINDS: &[(&str, CheckKindTag)] = &[
 
 /// Parses one `[check.…]` table of clusters.toml, which defines a health check: its kind (such as TCP or
 /// HTTP), port, timing and kind-specific settings.
-pub(crate) fn parse_check(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<RawCheck> {
-    let key = value.parse_key_as_label("check", diagnostics);
-    let mut table = value.parse_named_table("check", diagnostics)?;
-    let kind_tag = table.take_kind(KINDS, diagnostics);
-    let port = parse_port(&mut table, kind_tag, diagnostics);
+pub(crate) fn parse_check(value: &ConfigValue<'_>) -> Option<RawCheck> {
+    let key = value.parse_key_as_label("check");
+    let mut table = value.parse_named_table("check")?;
+    let kind_tag = table.take_kind(KINDS);
+    let port = parse_port(&mut table, kind_tag);
     let (mut roots, mut composite) = (None, None);
     let kind = match kind_tag {
         Some(CheckKindTag::Tcp) | None => CheckKind::Tcp,
-        Some(CheckKindTag::Http) => CheckKind::Http(parse_http_check(&mut table, diagnostics)),
-        Some(CheckKindTag::Https) => CheckKind::Https(
-            parse_http_check(&mut table, diagnostics),
-            parse_tls_settings(&mut table, &mut roots, diagnostics),
-        ),
-        Some(CheckKindTag::Rtmp) => CheckKind::Rtmp(parse_rtmp_check(&mut table, diagnostics)),
-        Some(CheckKindTag::Rtmps) => CheckKind::Rtmps(
-            parse_rtmp_check(&mut table, diagnostics),
-            parse_tls_settings(&mut table, &mut roots, diagnostics),
-        ),
-        Some(CheckKindTag::Srt) => CheckKind::Srt(parse_srt_check(&mut table, diagnostics)),
+        Some(CheckKindTag::Http) => CheckKind::Http(parse_http_check(&mut table)),
+        Some(CheckKindTag::Https) => {
+            CheckKind::Https(parse_http_check(&mut table), parse_tls_settings(&mut table, &mut roots))
+        }
+        Some(CheckKindTag::Rtmp) => CheckKind::Rtmp(parse_rtmp_check(&mut table)),
+        Some(CheckKindTag::Rtmps) => {
+            CheckKind::Rtmps(parse_rtmp_check(&mut table), parse_tls_settings(&mut table, &mut roots))
+        }
+        Some(CheckKindTag::Srt) => CheckKind::Srt(parse_srt_check(&mut table)),
         Some(CheckKindTag::Stun) => CheckKind::Stun,
-        Some(CheckKindTag::Dns) => CheckKind::Dns(parse_dns_check(&mut table, diagnostics)),
-        Some(CheckKindTag::Icmp) => CheckKind::Icmp(parse_icmp_check(&mut table, diagnostics)),
-        Some(CheckKindTag::Exec) => CheckKind::Exec(parse_exec_check(&mut table, diagnostics)),
+        Some(CheckKindTag::Dns) => CheckKind::Dns(parse_dns_check(&mut table)),
+        Some(CheckKindTag::Icmp) => CheckKind::Icmp(parse_icmp_check(&mut table)),
+        Some(CheckKindTag::Exec) => CheckKind::Exec(parse_exec_check(&mut table)),
         Some(CheckKindTag::Agent) => CheckKind::Agent,
         Some(CheckKindTag::Tls) => {
-            let protocols =
-                table.take("alpn").map(|value| parse_alpn_protocols(&value, diagnostics)).unwrap_or_default();
-            CheckKind::Tls(parse_tls_settings(&mut table, &mut roots, diagnostics), protocols)
+            let protocols = table.take("alpn").map(|value| parse_alpn_protocols(&value)).unwrap_or_default();
+            CheckKind::Tls(parse_tls_settings(&mut table, &mut roots), protocols)
         }
-        Some(CheckKindTag::Hls) => CheckKind::Hls(parse_hls_check(&mut table, &mut roots, diagnostics)),
-        Some(CheckKindTag::Flv) => CheckKind::Flv(parse_flv_check(&mut table, &mut roots, diagnostics)),
-        Some(CheckKindTag::Whip) => CheckKind::Whip(parse_whip_check(&mut table, &mut roots, diagnostics)),
-        Some(CheckKindTag::Grpc) => CheckKind::Grpc(parse_grpc_check(&mut table, &mut roots, diagnostics)),
+        Some(CheckKindTag::Hls) => CheckKind::Hls(parse_hls_check(&mut table, &mut roots)),
+        Some(CheckKindTag::Flv) => CheckKind::Flv(parse_flv_check(&mut table, &mut roots)),
+        Some(CheckKindTag::Whip) => CheckKind::Whip(parse_whip_check(&mut table, &mut roots)),
+        Some(CheckKindTag::Grpc) => CheckKind::Grpc(parse_grpc_check(&mut table, &mut roots)),
         Some(CheckKindTag::Composite(mode)) => {
-            let members = parse_composite_check(&mut table, mode, port.is_some(), diagnostics);
+            let members = parse_composite_check(&mut table, mode, port.is_some());
             let min_up = members.min_up;
             composite = Some(members);
             // Member IDs are resolved after all files have been read.
@@ -163,8 +160,8 @@ pub(crate) fn parse_check(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnos
         CheckKind::Whip(whip) => default_http_port(&whip.resource),
         _ => NO_PORT,
     };
-    let (secrets, publishes) = (parse_secret_files(&mut table, &kind, diagnostics), kind.publishes_stream());
-    let proxy_protocol = parse_proxy_protocol(&mut table, &kind, diagnostics);
+    let (secrets, publishes) = (parse_secret_files(&mut table, &kind), kind.publishes_stream());
+    let proxy_protocol = parse_proxy_protocol(&mut table, &kind);
     // A composite check has no timing keys. It gets the defaults, which are never used.
     let mut empty_table = value.empty_table();
     let timing = if composite.is_some() { &mut empty_table } else { &mut table };
@@ -181,46 +178,33 @@ pub(crate) fn parse_check(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnos
             timing,
             "interval",
             publishes.then_some(PUBLISH_INTERVAL),
-            |timing, key| timing.take_duration(key, diagnostics),
+            |timing, key| timing.take_duration(key),
         ),
         timeout: read_timing_key(timing, "timeout", publishes.then_some(PUBLISH_TIMEOUT), |timing, key| {
-            timing.take_duration(key, diagnostics)
+            timing.take_duration(key)
         }),
-        fall: timing.take_integer("fall", diagnostics),
+        fall: timing.take_integer("fall"),
         rise: read_timing_key(timing, "rise", publishes.then_some(PUBLISH_RISE), |timing, key| {
-            timing.take_integer(key, diagnostics)
+            timing.take_integer(key)
         }),
-        hold_down: if composite.is_some() {
-            HoldDown::default()
-        } else {
-            parse_hold_down(timing, diagnostics)
-        },
+        hold_down: if composite.is_some() { HoldDown::default() } else { parse_hold_down(timing) },
         proxy_protocol,
         secrets: CheckSecrets::default(),
     };
-    table.finish(diagnostics);
+    table.finish();
     Some(RawCheck { key, check, roots, secrets, composite, explicit_timing })
 }
 
 /// Takes a health check's `port`, or returns the default for its kind (such as HTTP or DNS). Returns `None`
 /// if there is neither, or if the default depends on other keys.
-fn parse_port(
-    table: &mut TableReader<'_>,
-    kind_tag: Option<CheckKindTag>,
-    diagnostics: &mut Vec<Diagnostic>,
-) -> Option<u16> {
+fn parse_port(table: &mut TableReader<'_>, kind_tag: Option<CheckKindTag>) -> Option<u16> {
     match kind_tag? {
         CheckKindTag::Icmp => {
-            table.reject_key(
-                "port",
-                "key `port` is not valid for a check of kind `icmp`",
-                "remove `port`",
-                diagnostics,
-            );
+            table.reject_key("port", "key `port` is not valid for a check of kind `icmp`", "remove `port`");
             None
         }
         CheckKindTag::Tcp | CheckKindTag::Srt | CheckKindTag::Grpc | CheckKindTag::Agent => {
-            table.take_required("port", diagnostics).and_then(|value| value.parse_integer(diagnostics))
+            table.take_required("port").and_then(|value| value.parse_integer())
         }
         CheckKindTag::Http
         | CheckKindTag::Https
@@ -228,25 +212,24 @@ fn parse_port(
         | CheckKindTag::Rtmp
         | CheckKindTag::Rtmps
         | CheckKindTag::Stun
-        | CheckKindTag::Dns => Some(table.take_integer("port", diagnostics)),
+        | CheckKindTag::Dns => Some(table.take_integer("port")),
         CheckKindTag::Hls
         | CheckKindTag::Flv
         | CheckKindTag::Whip
         | CheckKindTag::Exec
-        | CheckKindTag::Composite(_) => table.take("port").and_then(|value| value.parse_integer(diagnostics)),
+        | CheckKindTag::Composite(_) => table.take("port").and_then(|value| value.parse_integer()),
     }
 }
 
 /// Parses `hold_down` and `hold_down_max`: the initial and longest time that a flapping node is kept down. An
 /// explicit `hold_down` above the maximum is an error; the default is clamped.
-fn parse_hold_down(table: &mut TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> HoldDown {
+fn parse_hold_down(table: &mut TableReader<'_>) -> HoldDown {
     let raw = table.peek("hold_down");
-    let (initial, max) =
-        (table.take_duration("hold_down", diagnostics), table.take_duration("hold_down_max", diagnostics));
+    let (initial, max) = (table.take_duration("hold_down"), table.take_duration("hold_down_max"));
     let Some(value) = raw else { return HoldDown { initial: initial.min(max), max } };
     if initial > max {
         let message = format!("`hold_down` must not exceed `hold_down_max` ({})", format_duration(max));
-        diagnostics.push(
+        table.report(
             Diagnostic::error(value.span, message)
                 .with_hint("decrease `hold_down` or increase `hold_down_max`"),
         );

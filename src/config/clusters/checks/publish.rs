@@ -1,7 +1,6 @@
 //! Parses `publish` of `rtmp`, `rtmps` and `srt` checks, and applies the timing defaults of publishing
 //! checks.
 
-use crate::diagnostic::Diagnostic;
 use crate::document::{ConfigValue, TableReader};
 
 /// Maximum length of `publish`, in bytes.
@@ -9,11 +8,8 @@ const PUBLISH_BYTES_MAX: usize = 400;
 
 /// Parses the `publish` key of an RTMP or SRT health check: the name prefix of the test streams that its
 /// probes publish, with an optional query string.
-pub(super) fn parse_publish_name(
-    value: &ConfigValue<'_>,
-    diagnostics: &mut Vec<Diagnostic>,
-) -> Option<String> {
-    let text = value.parse_non_empty_string(diagnostics)?;
+pub(super) fn parse_publish_name(value: &ConfigValue<'_>) -> Option<String> {
+    let text = value.parse_non_empty_string()?;
     let name = text.split('?').next().unwrap_or_default();
     let expected = if name.is_empty() || name.contains("://") || text.contains(char::is_whitespace) {
         "a stream name without a scheme, host or spaces"
@@ -22,7 +18,7 @@ pub(super) fn parse_publish_name(
     } else {
         return Some(text.into());
     };
-    diagnostics.push(
+    value.report(
         value.invalid_value_error(expected).with_hint("for example, `\"probe\"` or `\"probe?key=${KEY}\"`"),
     );
     None

@@ -6,14 +6,11 @@ use crate::text::wording::{format_value, redact_url_secrets};
 use steerdns_core::base::uri;
 
 /// Parses a host name or address for a Host header, SNI or an RTMP `tcUrl`.
-pub(super) fn parse_request_host(
-    value: &ConfigValue<'_>,
-    diagnostics: &mut Vec<Diagnostic>,
-) -> Option<String> {
-    let text = value.parse_non_empty_string(diagnostics)?;
+pub(super) fn parse_request_host(value: &ConfigValue<'_>) -> Option<String> {
+    let text = value.parse_non_empty_string()?;
     let is_host_byte = |byte: u8| byte.is_ascii_alphanumeric() || b"-._:[]".contains(&byte);
     if !text.bytes().all(is_host_byte) {
-        diagnostics.push(
+        value.report(
             value
                 .invalid_value_error("a hostname")
                 .with_hint("omit the scheme, path and spaces, as in `play.example.com`"),
@@ -25,11 +22,8 @@ pub(super) fn parse_request_host(
 
 /// Parses a request target, which must start with `/`, and percent-encodes it for the request line
 /// (RFC 9112 §3.2).
-pub(super) fn parse_request_path(
-    value: &ConfigValue<'_>,
-    diagnostics: &mut Vec<Diagnostic>,
-) -> Option<String> {
-    let text = value.parse_string(diagnostics)?;
+pub(super) fn parse_request_path(value: &ConfigValue<'_>) -> Option<String> {
+    let text = value.parse_string()?;
     if !text.starts_with('/') {
         let diagnostic = value.invalid_value_error("a path that starts with `/`");
         // For a full URL, suggest only its path: probes always go to the node's address.
@@ -37,7 +31,7 @@ pub(super) fn parse_request_path(
         let path = redacted
             .split_once("://")
             .map_or(&*redacted, |(_, rest)| rest.split_once('/').map_or("", |(_, path)| path));
-        diagnostics.push(diagnostic.with_hint(format!("use `\"/{}\"`", format_value(path))));
+        value.report(diagnostic.with_hint(format!("use `\"/{}\"`", format_value(path))));
         return None;
     }
     Some(uri::encode_target(text))
@@ -45,35 +39,29 @@ pub(super) fn parse_request_path(
 
 /// Parses a TOML table of HTTP request headers into (name, value) pairs, in file order. Reports and skips
 /// `Host`, which has a setting of its own.
-pub(super) fn parse_request_headers(
-    value: &ConfigValue<'_>,
-    diagnostics: &mut Vec<Diagnostic>,
-) -> Vec<(String, String)> {
+pub(super) fn parse_request_headers(value: &ConfigValue<'_>) -> Vec<(String, String)> {
     let mut headers = Vec::new();
-    for entry in value.parse_entries(diagnostics) {
+    for entry in value.parse_entries() {
         if entry.key.eq_ignore_ascii_case("host") {
             let diagnostic = Diagnostic::error(entry.key_span, "`Host` cannot be set in `headers`");
-            diagnostics.push(diagnostic.with_hint("use the check's `host` key instead"));
+            value.report(diagnostic.with_hint("use the check's `host` key instead"));
             continue;
         }
-        headers.extend(parse_header(&entry, diagnostics));
+        headers.extend(parse_header(&entry));
     }
     headers
 }
 
 /// Parses `entry`, a TOML key and its string value, as the name and value of an HTTP header (RFC 9110 §5.1,
 /// §5.5). Reports an error and returns `None` if either is invalid.
-pub(crate) fn parse_header(
-    entry: &ConfigValue<'_>,
-    diagnostics: &mut Vec<Diagnostic>,
-) -> Option<(String, String)> {
+pub(crate) fn parse_header(entry: &ConfigValue<'_>) -> Option<(String, String)> {
     let is_token_byte = |byte: u8| byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&byte);
     if entry.key.is_empty() || !entry.key.bytes().all(is_token_byte) {
         // Do not echo the key: it may be a whole header line that includes a secret.
         let message = "invalid HTTP header name";
-        diagnostics.push(Diagnostic::error(entry.key_span.clone(), message));
+        entry.report(Diagnostic::error(entry.key_span.clone(), message));
         return None;
     }
-    let text = entry.parse_string(diagnostics)?;
+    let text = entry.parse_string()?;
     Some((entry.key.into(), text.into()))
 }

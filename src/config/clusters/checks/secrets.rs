@@ -28,12 +28,8 @@ impl CheckSecretFiles {
 
 /// Parses the keys of a health check that name files with secrets, such as `key_file` and the TLS client key.
 /// Takes only the keys that this `kind` of check supports.
-pub(super) fn parse_secret_files(
-    table: &mut TableReader<'_>,
-    kind: &CheckKind,
-    diagnostics: &mut Vec<Diagnostic>,
-) -> CheckSecretFiles {
-    let client_identity = parse_client_identity(table, kind, diagnostics);
+pub(super) fn parse_secret_files(table: &mut TableReader<'_>, kind: &CheckKind) -> CheckSecretFiles {
+    let client_identity = parse_client_identity(table, kind);
     let (settings, allowed_keys): (Vec<&String>, _) = match kind {
         CheckKind::Http(http) | CheckKind::Https(http, _) => {
             let values = http.headers.iter().map(|(_, value)| value);
@@ -51,23 +47,23 @@ pub(super) fn parse_secret_files(
         Some(value) if !is_used => {
             let diagnostic =
                 Diagnostic::error(value.key_span.clone(), "`key_file` is set, but its secret is never used");
-            diagnostics.push(diagnostic.with_hint(format!("use `{KEY_PLACEHOLDER}` in {allowed_keys}")));
+            table.report(diagnostic.with_hint(format!("use `{KEY_PLACEHOLDER}` in {allowed_keys}")));
         }
-        None if is_used && kind.publishes_stream() => table.report_missing("key_file", diagnostics),
+        None if is_used && kind.publishes_stream() => table.report_missing("key_file"),
         // Only a note: the server may expect this literal text.
         None if is_used => {
             let diagnostic = Diagnostic::note(
                 table.span().clone(),
                 format!("`{KEY_PLACEHOLDER}` is sent literally because `key_file` is not set"),
             );
-            diagnostics.push(diagnostic.with_hint("set `key_file` to the file that contains the secret"));
+            table.report(diagnostic.with_hint("set `key_file` to the file that contains the secret"));
         }
         _ => {}
     }
     let passphrase = matches!(kind, CheckKind::Srt(_)).then(|| table.take("passphrase_file")).flatten();
     CheckSecretFiles {
-        key: key.and_then(|value| value.parse_path(diagnostics)),
-        passphrase: passphrase.and_then(|value| value.parse_path(diagnostics)),
+        key: key.and_then(|value| value.parse_path()),
+        passphrase: passphrase.and_then(|value| value.parse_path()),
         client_identity,
     }
 }

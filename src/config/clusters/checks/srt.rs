@@ -7,35 +7,34 @@ use steerdns_core::health::check::{MAX_STREAMID_LEN, STREAM_PLACEHOLDER, SrtChec
 
 /// Parses the keys specific to an SRT check. With `publish` or `passphrase_file`, a rejected connection fails
 /// the check by default.
-pub(super) fn parse_srt_check(table: &mut TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> SrtCheck {
+pub(super) fn parse_srt_check(table: &mut TableReader<'_>) -> SrtCheck {
     let (raw_streamid, raw_publish) = (table.take("streamid"), table.take("publish"));
-    let streamid =
-        raw_streamid.as_ref().and_then(|value| parse_stream_id(value, raw_publish.is_some(), diagnostics));
+    let streamid = raw_streamid.as_ref().and_then(|value| parse_stream_id(value, raw_publish.is_some()));
     let (raw_rejected, passphrase) = (table.peek("rejected"), table.peek("passphrase_file"));
     if raw_streamid.is_none() && raw_publish.is_none() {
         if let Some(value) = &raw_rejected {
             let diagnostic =
                 Diagnostic::error(value.key_span.clone(), "`rejected` requires `streamid` or `publish`");
-            diagnostics
-                .push(diagnostic.with_hint("set `streamid` to the stream to request, or remove `rejected`"));
+            table.report(
+                diagnostic.with_hint("set `streamid` to the stream to request, or remove `rejected`"),
+            );
         }
         if let Some(value) = &passphrase {
             let diagnostic = Diagnostic::error(
                 value.key_span.clone(),
                 "`passphrase_file` requires `publish` or `streamid`",
             );
-            diagnostics
-                .push(diagnostic.with_hint("set `publish` or `streamid`, or remove `passphrase_file`"));
+            table.report(diagnostic.with_hint("set `publish` or `streamid`, or remove `passphrase_file`"));
         }
     }
     let variants = [("succeeds", SrtRejectPolicy::Pass), ("fails", SrtRejectPolicy::Fail)];
-    let mut rejected = table.take_enum("rejected", &variants, diagnostics);
+    let mut rejected = table.take_enum("rejected", &variants);
     match raw_rejected {
         None if raw_publish.is_some() || passphrase.is_some() => rejected = SrtRejectPolicy::Fail,
         Some(value) if raw_publish.is_some() && value.as_str() == Some("succeeds") => {
             let diagnostic =
                 Diagnostic::error(value.span, "`rejected = \"succeeds\"` cannot be used with `publish`");
-            diagnostics.push(diagnostic.with_hint(
+            table.report(diagnostic.with_hint(
                 "remove `rejected`; with `publish`, a rejected stream always counts as a failure",
             ));
         }
@@ -44,20 +43,16 @@ pub(super) fn parse_srt_check(table: &mut TableReader<'_>, diagnostics: &mut Vec
     SrtCheck {
         streamid,
         on_reject: rejected,
-        publish: raw_publish.and_then(|value| parse_publish_name(&value, diagnostics)),
+        publish: raw_publish.and_then(|value| parse_publish_name(&value)),
     }
 }
 
 /// Parses an SRT health check's `streamid`. If the check publishes a test stream (`has_publish`), the ID must
 /// contain `${STREAM}`, the placeholder for that stream's name.
-fn parse_stream_id(
-    value: &ConfigValue<'_>,
-    has_publish: bool,
-    diagnostics: &mut Vec<Diagnostic>,
-) -> Option<String> {
-    let text = value.parse_non_empty_string(diagnostics)?;
+fn parse_stream_id(value: &ConfigValue<'_>, has_publish: bool) -> Option<String> {
+    let text = value.parse_non_empty_string()?;
     if text.len() > MAX_STREAMID_LEN {
-        diagnostics.push(value.invalid_value_error("at most 512 bytes long"));
+        value.report(value.invalid_value_error("at most 512 bytes long"));
         return None;
     }
     if has_publish && !text.contains(STREAM_PLACEHOLDER) {
@@ -65,8 +60,7 @@ fn parse_stream_id(
             value.span.clone(),
             "`streamid` must contain the stream name placeholder when `publish` is set",
         );
-        diagnostics
-            .push(diagnostic.with_hint(format!("use `{STREAM_PLACEHOLDER}` in place of the stream name")));
+        value.report(diagnostic.with_hint(format!("use `{STREAM_PLACEHOLDER}` in place of the stream name")));
     }
     if !has_publish
         && (text.contains("m=publish") || text.starts_with("publish:") || text.contains(STREAM_PLACEHOLDER))
@@ -75,7 +69,7 @@ fn parse_stream_id(
                        set; the server may reject that name as already in use";
         let hint =
             format!("add `publish = \"probe\"`, and use `{STREAM_PLACEHOLDER}` in place of the stream name");
-        diagnostics.push(Diagnostic::note(value.span.clone(), message).with_hint(hint));
+        value.report(Diagnostic::note(value.span.clone(), message).with_hint(hint));
     }
     Some(text.into())
 }

@@ -44,19 +44,18 @@ pub(super) fn builtin_template(text: &str) -> MessageTemplate {
 pub(super) fn parse_json_body(
     value: Option<&ConfigValue<'_>>,
     spec: &BodyTemplateSpec,
-    diagnostics: &mut Vec<Diagnostic>,
 ) -> Option<MessageTemplate> {
     let Some(value) = value else {
         return Some(
             MessageTemplate::parse(spec.default, spec.placeholders).expect("default bodies are valid"),
         );
     };
-    let parsed = MessageTemplate::parse(parse_body_text(value, diagnostics)?, spec.placeholders);
+    let parsed = MessageTemplate::parse(parse_body_text(value)?, spec.placeholders);
     let parsed = parsed.and_then(|template| template.validate_json(spec.raw_json).map(|()| template));
     let report = |error: TemplateError| {
         let diagnostic = template_diagnostic(value, &error, spec.placeholders);
         let needs_hint = diagnostic.hint.is_none() && matches!(error, TemplateError::InvalidJson(_));
-        diagnostics.push(if needs_hint { diagnostic.with_hint(spec.quoting_hint) } else { diagnostic });
+        value.report(if needs_hint { diagnostic.with_hint(spec.quoting_hint) } else { diagnostic });
     };
     parsed.map_err(report).ok()
 }
@@ -67,9 +66,8 @@ pub(super) fn parse_json_body(
 pub(super) fn parse_form_body(
     value: &ConfigValue<'_>,
     spec: &BodyTemplateSpec,
-    diagnostics: &mut Vec<Diagnostic>,
 ) -> Option<(MessageTemplate, BodyEscaping)> {
-    let text = parse_body_text(value, diagnostics)?;
+    let text = parse_body_text(value)?;
     let parsed = |text| MessageTemplate::parse(text, spec.placeholders);
     if let Some(template) = parsed(text).ok().filter(|template| template.validate_json(spec.raw_json).is_ok())
     {
@@ -80,27 +78,27 @@ pub(super) fn parse_form_body(
     let form = MessageTemplate::parse(&text, spec.placeholders)
         .and_then(|template| template.validate_form().map(|()| template));
     let form =
-        form.map_err(|error| diagnostics.push(template_diagnostic(value, &error, spec.placeholders))).ok()?;
+        form.map_err(|error| value.report(template_diagnostic(value, &error, spec.placeholders))).ok()?;
     if text.split("=+").skip(1).any(|rest| rest.starts_with(|first: char| first.is_ascii_digit())) {
         let diagnostic = Diagnostic::warning(
             value.span.clone(),
             "`body` contains a `+` before a number, but `+` is decoded as a space in form data",
         );
-        diagnostics.push(diagnostic.with_hint("encode the plus sign as `%2B`"));
+        value.report(diagnostic.with_hint("encode the plus sign as `%2B`"));
     }
     Some((form, BodyEscaping::Form))
 }
 
 /// Returns the text of an alert webhook's `body` setting, or reports that it is not a string or is too long.
 /// Unlike other strings, it may contain line breaks.
-fn parse_body_text<'d>(value: &ConfigValue<'d>, diagnostics: &mut Vec<Diagnostic>) -> Option<&'d str> {
+fn parse_body_text<'d>(value: &ConfigValue<'d>) -> Option<&'d str> {
     let Some(text) = value.as_str() else {
-        value.parse_string(diagnostics);
+        value.parse_string();
         return None;
     };
     if text.len() > BODY_BYTES_MAX {
         let message = format!("`body` exceeds the maximum size of {} KiB", BODY_BYTES_MAX / 1024);
-        diagnostics.push(Diagnostic::error(value.span.clone(), message));
+        value.report(Diagnostic::error(value.span.clone(), message));
         return None;
     }
     Some(text)
@@ -139,12 +137,9 @@ pub(super) fn template_diagnostic(
 pub(super) fn parse_expected_response(
     mut table: TableReader<'_>,
     status: Vec<(u16, u16)>,
-    diagnostics: &mut Vec<Diagnostic>,
 ) -> DeliveryCriteria {
-    let body =
-        table.take("body").and_then(|value| value.parse_non_empty_string(diagnostics)).map(String::from);
-    let json =
-        table.take("json").map(|value| parse_json_expectations(&value, diagnostics)).unwrap_or_default();
-    table.finish(diagnostics);
+    let body = table.take("body").and_then(|value| value.parse_non_empty_string()).map(String::from);
+    let json = table.take("json").map(|value| parse_json_expectations(&value)).unwrap_or_default();
+    table.finish();
     DeliveryCriteria { status, body, json }
 }

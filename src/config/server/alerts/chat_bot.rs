@@ -15,7 +15,6 @@ const MENTION_BYTES_MAX: usize = 64;
 pub(super) fn parse_chat_bot(
     table: &mut TableReader<'_>,
     platform: ChatPlatform,
-    diagnostics: &mut Vec<Diagnostic>,
 ) -> (ChatBotConfig, Option<SpannedValue<PathBuf>>) {
     let (mut secret, mut raw_mentions) = (table.take("secret_file"), table.take("mobiles"));
     if let Some(value) = secret.take_if(|_| platform == ChatPlatform::WeCom) {
@@ -23,47 +22,36 @@ pub(super) fn parse_chat_bot(
             value.key_span,
             "`secret_file` is ignored: WeCom does not support signatures",
         );
-        diagnostics
-            .push(diagnostic.with_hint("put the key in `token_file`, and use `key={{token}}` in `url`"));
+        table.report(diagnostic.with_hint("put the key in `token_file`, and use `key={{token}}` in `url`"));
     }
     if platform == ChatPlatform::Feishu {
         if let Some(value) = raw_mentions {
             let message = "`mobiles` is ignored: Feishu bots cannot mention users by phone number";
-            diagnostics
-                .push(Diagnostic::warning(value.key_span, message).with_hint("list the users in `open_ids`"));
+            table.report(
+                Diagnostic::warning(value.key_span, message).with_hint("list the users in `open_ids`"),
+            );
         }
         raw_mentions = table.take("open_ids");
     }
-    let mentions =
-        raw_mentions.map(|value| parse_mentions(&value, platform, diagnostics)).unwrap_or_default();
-    (
-        ChatBotConfig { platform, secret: None, mentions },
-        secret.and_then(|value| value.parse_path(diagnostics)),
-    )
+    let mentions = raw_mentions.map(|value| parse_mentions(&value, platform)).unwrap_or_default();
+    (ChatBotConfig { platform, secret: None, mentions }, secret.and_then(|value| value.parse_path()))
 }
 
 /// Parses the list of chat users to @-mention in alert messages, and reports duplicates.
-fn parse_mentions(
-    value: &ConfigValue<'_>,
-    platform: ChatPlatform,
-    diagnostics: &mut Vec<Diagnostic>,
-) -> Vec<String> {
-    let elements = value.parse_list(diagnostics);
+fn parse_mentions(value: &ConfigValue<'_>, platform: ChatPlatform) -> Vec<String> {
+    let diagnostics = value.diagnostics();
+    let elements = value.parse_list();
     enforce_max_count(elements.len(), RECEIVERS_MAX, "mentions", &value.span, diagnostics);
     let elements = elements
         .iter()
-        .filter_map(|element| Some(element.with_span(parse_mention(element, platform, diagnostics)?)))
+        .filter_map(|element| Some(element.with_span(parse_mention(element, platform)?)))
         .collect();
     reject_duplicates(elements, diagnostics).into_iter().map(|element| element.value).collect()
 }
 
 /// Parses a chat user to @-mention in alert messages: an open ID for Feishu, otherwise a phone number.
-fn parse_mention(
-    value: &ConfigValue<'_>,
-    platform: ChatPlatform,
-    diagnostics: &mut Vec<Diagnostic>,
-) -> Option<String> {
-    let text = value.parse_non_empty_string(diagnostics)?;
+fn parse_mention(value: &ConfigValue<'_>, platform: ChatPlatform) -> Option<String> {
+    let text = value.parse_non_empty_string()?;
     let (is_valid, expected) = match platform {
         ChatPlatform::Feishu => (
             text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-".contains(&byte)),
@@ -75,7 +63,7 @@ fn parse_mention(
         ),
     };
     if !is_valid || text.len() > MENTION_BYTES_MAX {
-        diagnostics.push(value.invalid_value_error(expected));
+        value.report(value.invalid_value_error(expected));
         return None;
     }
     Some(text.to_owned())

@@ -17,23 +17,18 @@ const ENV_FILE_BYTES_MAX: usize = 64 * 1024;
 pub(super) fn parse_exec_receiver(
     table: &mut TableReader<'_>,
     spec: &BodyTemplateSpec,
-    diagnostics: &mut Vec<Diagnostic>,
 ) -> Option<RawDeliveryMethod> {
-    let args = table
-        .take_required("command", diagnostics)
-        .map(|value| command_elements(&value, diagnostics))
-        .unwrap_or_default();
-    let mut command =
-        Vec::from_iter(args.first().and_then(|arg| parse_program_path(arg, diagnostics)).map(SecretString));
+    let args = table.take_required("command").map(|value| command_elements(&value)).unwrap_or_default();
+    let mut command = Vec::from_iter(args.first().and_then(parse_program_path).map(SecretString));
     for arg in args.iter().skip(1) {
-        let Some(text) = arg.parse_string(diagnostics) else { continue };
+        let Some(text) = arg.parse_string() else { continue };
         // Text from a failed node could inject an option or shell code into an argument.
         if MessageTemplate::parse(text, spec.placeholders)
             .is_ok_and(|template| spec.placeholders.iter().any(|name| template.has_placeholder(name)))
         {
             let diagnostic =
                 Diagnostic::error(arg.span.clone(), "placeholders are not supported in `command`");
-            diagnostics.push(
+            table.report(
                 diagnostic.with_hint(
                     "use placeholders in `body`, which is passed to the program on standard input",
                 ),
@@ -41,24 +36,24 @@ pub(super) fn parse_exec_receiver(
         }
         command.push(SecretString(text.to_owned()));
     }
-    let env_file = table.take("env_file").and_then(|value| value.parse_path(diagnostics));
-    let timeout = table.take_duration("timeout", diagnostics);
-    let expect = table.take_table("expect", "`expect`", diagnostics).map(|mut table| {
+    let env_file = table.take("env_file").and_then(|value| value.parse_path());
+    let timeout = table.take_duration("timeout");
+    let expect = table.take_table("expect", "`expect`").map(|mut table| {
         if let Some(status) = table.take("status") {
-            diagnostics.push(
+            table.report(
                 Diagnostic::error(status.key_span, "`status` is not supported for `exec` receivers")
                     .with_hint(
                         "remove `status`; a delivery succeeds only if the program exits with status 0",
                     ),
             );
         }
-        parse_expected_response(table, Vec::new(), diagnostics)
+        parse_expected_response(table, Vec::new())
     });
     let value = table.take("body");
-    let body = parse_json_body(value.as_ref(), spec, diagnostics)?;
+    let body = parse_json_body(value.as_ref(), spec)?;
     if let Some(value) = value.filter(|_| body.has_placeholder(TOKEN_PLACEHOLDER)) {
         let diagnostic = Diagnostic::error(value.span, "`{{token}}` is not available for `exec` receivers");
-        diagnostics.push(diagnostic.with_hint("put secrets in `env_file`"));
+        table.report(diagnostic.with_hint("put secrets in `env_file`"));
     }
     let notifier = ExecReceiverConfig { command, environment: Vec::new(), body, timeout, expect };
     Some(RawDeliveryMethod::Exec { notifier, env_file })

@@ -11,34 +11,26 @@ use steerdns_core::observability::alert::filter::AlertFilter;
 /// Parses the keys that select which alerts are sent to an alert receiver (a notification destination):
 /// `severity`, `alerts` and `regions`. Also returns the region names with their spans, to be validated
 /// against clusters.toml later.
-pub(super) fn parse_alert_filter(
-    table: &mut TableReader<'_>,
-    diagnostics: &mut Vec<Diagnostic>,
-) -> (AlertFilter, Vec<SpannedValue<Arc<str>>>) {
-    let min_severity = table.take_enum("severity", &AlertSeverity::ALL, diagnostics);
-    let kinds = table.take("alerts").map(|value| value.parse_list(diagnostics)).unwrap_or_default();
-    let kinds = kinds.iter().filter_map(|value| parse_alert_kind(value, min_severity, diagnostics)).collect();
-    let raw_regions = table.take("regions").map(|value| value.parse_list(diagnostics)).unwrap_or_default();
-    let raw_regions: Vec<_> =
-        raw_regions.iter().filter_map(|value| value.parse_reference(diagnostics)).collect();
+pub(super) fn parse_alert_filter(table: &mut TableReader<'_>) -> (AlertFilter, Vec<SpannedValue<Arc<str>>>) {
+    let min_severity = table.take_enum("severity", &AlertSeverity::ALL);
+    let kinds = table.take("alerts").map(|value| value.parse_list()).unwrap_or_default();
+    let kinds = kinds.iter().filter_map(|value| parse_alert_kind(value, min_severity)).collect();
+    let raw_regions = table.take("regions").map(|value| value.parse_list()).unwrap_or_default();
+    let raw_regions: Vec<_> = raw_regions.iter().filter_map(|value| value.parse_reference()).collect();
     let regions = raw_regions.iter().map(|region| Arc::clone(&region.value)).collect();
     (AlertFilter { min_severity, kinds, regions }, raw_regions)
 }
 
 /// Parses an alert name in an alert receiver's `alerts` filter. Warns if that alert would never be sent
 /// because its severity is below the receiver's `min_severity`. Reports an unknown name and returns `None`.
-fn parse_alert_kind(
-    value: &ConfigValue<'_>,
-    min_severity: AlertSeverity,
-    diagnostics: &mut Vec<Diagnostic>,
-) -> Option<AlertKind> {
-    let name = value.parse_non_empty_string(diagnostics)?;
+fn parse_alert_kind(value: &ConfigValue<'_>, min_severity: AlertSeverity) -> Option<AlertKind> {
+    let name = value.parse_non_empty_string()?;
     let Some(kind) = AlertKind::ALL.into_iter().find(|kind| kind.name() == name) else {
         let hint = match closest_match(name, AlertKind::ALL.map(AlertKind::name)) {
             Some(suggestion) => format!("did you mean `{suggestion}`?"),
             None => "see docs/runbook.md for the list of alerts".into(),
         };
-        diagnostics.push(
+        value.report(
             Diagnostic::error(value.span.clone(), format!("unknown alert `{}`", value.format_redacted()))
                 .with_hint(hint),
         );
@@ -50,7 +42,7 @@ fn parse_alert_kind(
              receiver's minimum",
             kind.severity().name()
         );
-        diagnostics.push(
+        value.report(
             Diagnostic::warning(value.span.clone(), message)
                 .with_hint("lower or remove the receiver's `severity`"),
         );

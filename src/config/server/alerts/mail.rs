@@ -13,24 +13,23 @@ use steerdns_core::observability::alert::receiver::{EmailConfig, MailTls};
 pub(super) fn parse_email_receiver(
     table: &mut TableReader<'_>,
     has_password: bool,
-    diagnostics: &mut Vec<Diagnostic>,
 ) -> Option<RawDeliveryMethod> {
-    let server = table.take_required("server", diagnostics);
+    let diagnostics = table.diagnostics();
+    let server = table.take_required("server");
     let server = server.and_then(|value| {
-        let text = value.parse_non_empty_string(diagnostics)?;
+        let text = value.parse_non_empty_string()?;
         split_host_port(text)
             .map_err(|reason| {
                 diagnostics.push(value.invalid_value_error("a host with an optional port").with_hint(reason))
             })
             .ok()
     });
-    let tls = table.take_enum("tls", &MailTls::ALL, diagnostics);
+    let tls = table.take_enum("tls", &MailTls::ALL);
     let user_value = table.take("user");
-    let user =
-        user_value.as_ref().and_then(|value| value.parse_non_empty_string(diagnostics)).map(str::to_owned);
+    let user = user_value.as_ref().and_then(|value| value.parse_non_empty_string()).map(str::to_owned);
     match &user_value {
-        Some(_) if !has_password => table.report_missing("password_file", diagnostics),
-        None if has_password => table.report_missing("user", diagnostics),
+        Some(_) if !has_password => table.report_missing("password_file"),
+        None if has_password => table.report_missing("user"),
         Some(user)
             if tls == MailTls::None && !server.as_ref().is_some_and(|(host, _)| is_loopback_host(host)) =>
         {
@@ -40,16 +39,16 @@ pub(super) fn parse_email_receiver(
         }
         _ => {}
     }
-    let from = table.take_required("from", diagnostics);
-    let from = from.and_then(|value| parse_email_address(&value, diagnostics));
-    let to = table.take_required("to", diagnostics);
+    let from = table.take_required("from");
+    let from = from.and_then(|value| parse_email_address(&value));
+    let to = table.take_required("to");
     let to = to.map(|value| {
-        let elements = value.parse_list(diagnostics);
+        let elements = value.parse_list();
         enforce_max_count(elements.len(), RECEIVERS_MAX, "recipients", &value.span, diagnostics);
         reject_duplicates(
             elements
                 .iter()
-                .filter_map(|element| Some(element.with_span(parse_email_address(element, diagnostics)?)))
+                .filter_map(|element| Some(element.with_span(parse_email_address(element)?)))
                 .collect(),
             diagnostics,
         )
@@ -62,8 +61,8 @@ pub(super) fn parse_email_receiver(
 }
 
 /// Parses an email address, `local@domain`, made of characters that need no quoting (RFC 5321 §4.1.2).
-fn parse_email_address(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<String> {
-    let text = value.parse_non_empty_string(diagnostics)?;
+fn parse_email_address(value: &ConfigValue<'_>) -> Option<String> {
+    let text = value.parse_non_empty_string()?;
     let is_atom_byte = |byte: u8| byte.is_ascii_alphanumeric() || b"!#$%&'*+-/=?^_`{|}~".contains(&byte);
     let is_dot_string =
         |text: &str| text.split('.').all(|part| !part.is_empty() && part.bytes().all(is_atom_byte));
@@ -72,7 +71,7 @@ fn parse_email_address(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic
         .rsplit_once('@')
         .is_some_and(|(local, domain)| is_dot_string(local) && domain.split('.').all(label));
     if !is_valid {
-        diagnostics.push(value.invalid_value_error("an email address").with_hint(
+        value.report(value.invalid_value_error("an email address").with_hint(
             "use a plain address without a display name or angle brackets, such as `oncall@example.com`",
         ));
         return None;

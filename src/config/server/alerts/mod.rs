@@ -48,39 +48,36 @@ const KINDS: [(&str, ReceiverKindTag); 9] = [
 
 /// Parses `[alert]` in steerdns.toml: the timing of alerts, and the destinations that they are sent to. Does
 /// not read secret files.
-pub(crate) fn parse_alerts(mut table: TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> RawAlertConfig {
+pub(crate) fn parse_alerts(mut table: TableReader<'_>) -> RawAlertConfig {
     let timing = AlertTiming {
-        hold: table.take_duration("hold", diagnostics),
-        resolve_after: table.take_duration("resolve_after", diagnostics),
-        group_wait: table.take_duration("group_wait", diagnostics),
-        repeat: table.take_duration("repeat", diagnostics),
+        hold: table.take_duration("hold"),
+        resolve_after: table.take_duration("resolve_after"),
+        group_wait: table.take_duration("group_wait"),
+        repeat: table.take_duration("repeat"),
     };
-    let database_age = table.take_duration("database_age", diagnostics);
-    let measurements_age = table.take_duration("measurements_age", diagnostics);
-    let runbook =
-        table.take("runbook").and_then(|value| parse_runbook(&value, diagnostics)).unwrap_or_default();
+    let database_age = table.take_duration("database_age");
+    let measurements_age = table.take_duration("measurements_age");
+    let runbook = table.take("runbook").and_then(|value| parse_runbook(&value)).unwrap_or_default();
     if let Some(to) = table.peek("to") {
-        let count = to.parse_entries(&mut Vec::new()).len();
+        let count = to.entry_count();
         if count > RECEIVERS_MAX {
             let message = format!("too many receivers: {count} (the maximum is {RECEIVERS_MAX})");
-            diagnostics.push(Diagnostic::error(to.key_span, message));
+            table.report(Diagnostic::error(to.key_span, message));
         }
     }
-    let proxy = parse_proxy(&mut table, diagnostics);
-    let receivers = table.take_named_entries("to", diagnostics, |value, diagnostics| {
-        parse_receiver(value, &proxy, diagnostics)
-    });
-    table.finish(diagnostics);
+    let proxy = parse_proxy(&mut table);
+    let receivers = table.take_named_entries("to", |value| parse_receiver(value, &proxy));
+    table.finish();
     RawAlertConfig { timing, database_age, measurements_age, runbook, receivers }
 }
 
 /// Parses the `runbook` setting: a template for the link to troubleshooting instructions that alert
 /// notifications include, with an optional placeholder for the alert's name. Reports an error and returns
 /// `None` if it is empty, too long or invalid.
-fn parse_runbook(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<RunbookLink> {
-    let text = value.parse_non_empty_string(diagnostics)?;
+fn parse_runbook(value: &ConfigValue<'_>) -> Option<RunbookLink> {
+    let text = value.parse_non_empty_string()?;
     if text.len() > RUNBOOK_BYTES_MAX {
-        diagnostics.push(Diagnostic::error(
+        value.report(Diagnostic::error(
             value.span.clone(),
             format!("`runbook` exceeds the maximum length of {RUNBOOK_BYTES_MAX} bytes"),
         ));
@@ -88,30 +85,25 @@ fn parse_runbook(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> 
     }
     let parsed =
         MessageTemplate::parse(text, &[ALERT_PLACEHOLDER]).map(|template| RunbookLink(template.into()));
-    parsed.map_err(|error| diagnostics.push(template_diagnostic(value, &error, &[ALERT_PLACEHOLDER]))).ok()
+    parsed.map_err(|error| value.report(template_diagnostic(value, &error, &[ALERT_PLACEHOLDER]))).ok()
 }
 
 /// Parses one `[alert.to.…]` table, which defines a destination for alerts, such as a webhook or an email
 /// address. `default_proxy` is the HTTP proxy of `[alert]`. Returns `None` if its delivery settings are
 /// invalid.
-fn parse_receiver(
-    value: &ConfigValue<'_>,
-    default_proxy: &ProxySetting,
-    diagnostics: &mut Vec<Diagnostic>,
-) -> Option<RawReceiver> {
-    let name = value.parse_key_as_label("receiver", diagnostics).value;
-    let mut table = value.parse_named_table("receiver", diagnostics)?;
-    let kind = table.take_kind(&KINDS, diagnostics);
-    let (filter, regions) = parse_alert_filter(&mut table, diagnostics);
+fn parse_receiver(value: &ConfigValue<'_>, default_proxy: &ProxySetting) -> Option<RawReceiver> {
+    let name = value.parse_key_as_label("receiver").value;
+    let mut table = value.parse_named_table("receiver")?;
+    let kind = table.take_kind(&KINDS);
+    let (filter, regions) = parse_alert_filter(&mut table);
     // Alertmanager decides this for each of its own receivers.
-    let send_resolved =
-        kind == Some(ReceiverKindTag::Alertmanager) || table.take_bool("send_resolved", diagnostics);
+    let send_resolved = kind == Some(ReceiverKindTag::Alertmanager) || table.take_bool("send_resolved");
     let own_proxy = match kind {
         Some(ReceiverKindTag::Exec | ReceiverKindTag::Email) | None => ProxySetting::Unset,
-        Some(_) => parse_proxy(&mut table, diagnostics),
+        Some(_) => parse_proxy(&mut table),
     };
-    let delivery = parse_delivery(table, kind, &ALERT_BODY, diagnostics)?;
-    let proxy = select_proxy(&delivery, own_proxy, default_proxy, diagnostics);
+    let delivery = parse_delivery(table, kind, &ALERT_BODY)?;
+    let proxy = select_proxy(&delivery, own_proxy, default_proxy, value.diagnostics());
     Some(RawReceiver { name, filter, regions, send_resolved, delivery, proxy })
 }
 
@@ -122,35 +114,32 @@ pub(crate) fn parse_delivery(
     mut table: TableReader<'_>,
     kind: Option<ReceiverKindTag>,
     spec: &BodyTemplateSpec,
-    diagnostics: &mut Vec<Diagnostic>,
 ) -> Option<RawDelivery> {
+    let diagnostics = table.diagnostics();
     let start_index = diagnostics.len();
     let roots_value = (kind != Some(ReceiverKindTag::Exec)).then(|| table.take("roots")).flatten();
-    let roots = roots_value.as_ref().and_then(|value| value.parse_path(diagnostics));
+    let roots = roots_value.as_ref().and_then(|value| value.parse_path());
     let (token, delivery) = match kind {
         Some(ReceiverKindTag::Email) => {
-            let password = table.take("password_file").and_then(|value| value.parse_path(diagnostics));
-            let delivery = parse_email_receiver(&mut table, password.is_some(), diagnostics);
+            let password = table.take("password_file").and_then(|value| value.parse_path());
+            let delivery = parse_email_receiver(&mut table, password.is_some());
             (password, delivery)
         }
-        Some(ReceiverKindTag::Exec) => (None, parse_exec_receiver(&mut table, spec, diagnostics)),
+        Some(ReceiverKindTag::Exec) => (None, parse_exec_receiver(&mut table, spec)),
         Some(kind) => {
             table.reject_key(
                 "password_file",
                 "`password_file` is only valid for `email` receivers",
                 "use `token_file` instead",
-                diagnostics,
             );
             let file = table.take("token_file");
-            let token = file.as_ref().and_then(|value| value.parse_path(diagnostics));
-            (token, parse_http_receiver(&mut table, kind, spec, file.as_ref(), diagnostics))
+            let token = file.as_ref().and_then(|value| value.parse_path());
+            (token, parse_http_receiver(&mut table, kind, spec, file.as_ref()))
         }
         None => (None, None),
     };
-    table.finish(diagnostics);
-    let is_valid = diagnostics[start_index..]
-        .iter()
-        .all(|diagnostic| diagnostic.severity != diagnostic::Severity::Error);
+    table.finish();
+    let is_valid = !diagnostics.visit_from(start_index, |reported| diagnostic::has_errors(reported));
     let delivery = delivery.filter(|_| is_valid)?;
     let plaintext_reason = match &delivery {
         RawDeliveryMethod::Http { url, .. } if !url.is_tls => Some("`url` uses `http://`"),

@@ -2,7 +2,7 @@
 
 use super::raw::{RawDelivery, RawDeliveryMethod, RawProxy};
 use super::webhook::{is_loopback_host, split_host_port};
-use crate::diagnostic::Diagnostic;
+use crate::diagnostic::{Diagnostic, DiagnosticSink};
 use crate::document::{ConfigValue, SpannedValue, TableReader};
 
 /// What the `proxy` key of `[alert]` or of a receiver says.
@@ -18,34 +18,34 @@ pub(super) enum ProxySetting {
 
 /// Consumes `proxy`, `proxy_user` and `proxy_password_file` from `table`, which is `[alert]` or an alert
 /// receiver that uses HTTP. Reports invalid values and incomplete credentials.
-pub(super) fn parse_proxy(table: &mut TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> ProxySetting {
+pub(super) fn parse_proxy(table: &mut TableReader<'_>) -> ProxySetting {
     let [url, user, password] = ["proxy", "proxy_user", "proxy_password_file"].map(|key| table.take(key));
     let Some(value) = url.as_ref().filter(|value| !value.is_bool()) else {
         for credential in user.iter().chain(&password) {
             let message = format!("`{}` requires a `proxy` URL in the same table", credential.key);
-            diagnostics.push(Diagnostic::error(credential.key_span.clone(), message));
+            table.report(Diagnostic::error(credential.key_span.clone(), message));
         }
         let Some(value) = url else { return ProxySetting::Unset };
-        if value.parse_bool(diagnostics) == Some(true) {
-            diagnostics.push(value.invalid_value_error("a URL or `false`"));
+        if value.parse_bool() == Some(true) {
+            table.report(value.invalid_value_error("a URL or `false`"));
         }
         return ProxySetting::Direct;
     };
     match (&user, &password) {
-        (Some(_), None) => table.report_missing("proxy_password_file", diagnostics),
-        (None, Some(_)) => table.report_missing("proxy_user", diagnostics),
+        (Some(_), None) => table.report_missing("proxy_password_file"),
+        (None, Some(_)) => table.report_missing("proxy_user"),
         _ => {}
     }
-    let user = user.and_then(|value| parse_proxy_user(&value, diagnostics));
-    let password_file = password.and_then(|value| value.parse_path(diagnostics));
-    match value.parse_non_empty_string(diagnostics).map(parse_proxy_url) {
+    let user = user.and_then(|value| parse_proxy_user(&value));
+    let password_file = password.and_then(|value| value.parse_path());
+    match value.parse_non_empty_string().map(parse_proxy_url) {
         Some(Ok((host, port))) => {
             ProxySetting::Proxy(value.with_span(RawProxy { host, port, user, password_file }))
         }
         Some(Err(reason)) => {
             // The error does not quote the URL, which may contain a password.
             let diagnostic = Diagnostic::error(value.span.clone(), format!("invalid `proxy`: {reason}"));
-            diagnostics.push(diagnostic.with_hint("for example, `\"http://proxy.example.com:3128\"`"));
+            table.report(diagnostic.with_hint("for example, `\"http://proxy.example.com:3128\"`"));
             ProxySetting::Unset
         }
         None => ProxySetting::Unset,
@@ -59,7 +59,7 @@ pub(super) fn select_proxy(
     delivery: &RawDelivery,
     own: ProxySetting,
     default: &ProxySetting,
-    diagnostics: &mut Vec<Diagnostic>,
+    diagnostics: &DiagnosticSink,
 ) -> Option<RawProxy> {
     let RawDeliveryMethod::Http { url, .. } = &delivery.method else { return None };
     let proxy = match (own, default) {
@@ -78,11 +78,11 @@ pub(super) fn select_proxy(
 }
 
 /// Parses the user name for an HTTP proxy's Basic authentication (RFC 7617 §2), which must not have a colon.
-fn parse_proxy_user(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<String> {
-    let user = value.parse_non_empty_string(diagnostics)?;
+fn parse_proxy_user(value: &ConfigValue<'_>) -> Option<String> {
+    let user = value.parse_non_empty_string()?;
     if user.contains(':') {
         let diagnostic = Diagnostic::error(value.span.clone(), "`proxy_user` must not contain a colon");
-        diagnostics.push(diagnostic.with_hint("put the password in `proxy_password_file`"));
+        value.report(diagnostic.with_hint("put the password in `proxy_password_file`"));
         return None;
     }
     Some(user.to_owned())

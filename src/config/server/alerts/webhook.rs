@@ -25,45 +25,38 @@ pub(super) fn parse_http_receiver(
     kind: ReceiverKindTag,
     spec: &BodyTemplateSpec,
     token_file: Option<&ConfigValue<'_>>,
-    diagnostics: &mut Vec<Diagnostic>,
 ) -> Option<RawDeliveryMethod> {
-    let value = if kind == ReceiverKindTag::PagerDuty {
-        table.take("url")
-    } else {
-        table.take_required("url", diagnostics)
-    };
+    let value =
+        if kind == ReceiverKindTag::PagerDuty { table.take("url") } else { table.take_required("url") };
     let url = match value {
-        Some(value) => value
-            .parse_non_empty_string(diagnostics)
-            .and_then(|text| parse_url_value(text, &value, diagnostics)),
+        Some(value) => value.parse_non_empty_string().and_then(|text| parse_url_value(text, &value)),
         None if kind == ReceiverKindTag::PagerDuty => {
             Some(table.default_value("url", |url| parse_url(url).ok()))
         }
         None => None,
     };
-    let mut headers =
-        table.take("headers").map(|value| parse_header_templates(&value, diagnostics)).unwrap_or_default();
+    let mut headers = table.take("headers").map(|value| parse_header_templates(&value)).unwrap_or_default();
     let has_authorization = headers.iter().any(|(name, _)| name == "authorization");
     let user = (kind == ReceiverKindTag::Webhook).then(|| table.take("user")).flatten();
-    let user = user.and_then(|value| parse_basic_auth_user(&value, has_authorization, diagnostics));
-    let expect = table.take_table("expect", "`expect`", diagnostics).map(|mut table| {
-        let status = table.take("status").map(|value| parse_status_ranges(&value, diagnostics));
+    let user = user.and_then(|value| parse_basic_auth_user(&value, has_authorization));
+    let expect = table.take_table("expect", "`expect`").map(|mut table| {
+        let status = table.take("status").map(|value| parse_status_ranges(&value));
         let status = status.unwrap_or_else(|| {
             table.default_value("status", |default| Some(vec![parse_status_range(default)?]))
         });
-        parse_expected_response(table, status, diagnostics)
+        parse_expected_response(table, status)
     });
-    let payload = parse_payload(table, kind, spec, &headers, diagnostics);
+    let payload = parse_payload(table, kind, spec, &headers);
     let (url, payload) = (url?, payload?);
     if !url.is_tls && !is_loopback_host(&url.host) {
         if let Some(file) = token_file {
             let diagnostic = Diagnostic::error(file.key_span.clone(), "cannot send a token without TLS");
-            diagnostics.push(diagnostic.with_hint("use `https://` in `url`, or remove `token_file`"));
+            table.report(diagnostic.with_hint("use `https://` in `url`, or remove `token_file`"));
         } else if let RawPayload::ChatBot(_, Some(file)) = &payload {
             // A chat bot's signature covers only a timestamp, so an eavesdropper could reuse it to post any
             // text for an hour.
             let diagnostic = Diagnostic::error(file.span.clone(), "cannot send a signature without TLS");
-            diagnostics.push(diagnostic.with_hint("use `https://` in `url`"));
+            table.report(diagnostic.with_hint("use `https://` in `url`"));
         }
     }
     let body = if let RawPayload::Body(body, _) = &payload { Some(body) } else { None };
@@ -71,16 +64,16 @@ pub(super) fn parse_http_receiver(
     let is_used =
         templates.into_iter().any(|template| template.has_placeholder(TOKEN_PLACEHOLDER)) || user.is_some();
     match token_file {
-        None if is_used => table.report_missing("token_file", diagnostics),
+        None if is_used => table.report_missing("token_file"),
         Some(file) if !is_used && matches!(payload, RawPayload::ChatBot(..)) => {
             let diagnostic =
                 Diagnostic::error(file.key_span.clone(), "`token_file` is set, but the token is never used");
-            diagnostics.push(diagnostic.with_hint("add the `{{token}}` placeholder to `url`"));
+            table.report(diagnostic.with_hint("add the `{{token}}` placeholder to `url`"));
         }
         Some(file) if !is_used && has_authorization => {
             let diagnostic =
                 Diagnostic::error(file.key_span.clone(), "`token_file` is set, but the token is never used");
-            diagnostics.push(diagnostic.with_hint("use `{{token}}` in a header, the body or the URL"));
+            table.report(diagnostic.with_hint("use `{{token}}` in a header, the body or the URL"));
         }
         Some(_) if !is_used => {
             headers.push(("authorization".into(), token_template("Bearer {{token}}")));
@@ -98,7 +91,6 @@ fn parse_payload(
     kind: ReceiverKindTag,
     spec: &BodyTemplateSpec,
     headers: &[(String, MessageTemplate)],
-    diagnostics: &mut Vec<Diagnostic>,
 ) -> Option<RawPayload> {
     let is_form = |(name, value): &(String, MessageTemplate)| {
         let value = value.render(&|_| None);
@@ -110,13 +102,13 @@ fn parse_payload(
     };
     let (body, escaping) = match kind {
         ReceiverKindTag::Webhook => match table.take("body") {
-            Some(value) if headers.iter().any(is_form) => parse_form_body(&value, spec, diagnostics)?,
-            value => (parse_json_body(value.as_ref(), spec, diagnostics)?, BodyEscaping::Json),
+            Some(value) if headers.iter().any(is_form) => parse_form_body(&value, spec)?,
+            value => (parse_json_body(value.as_ref(), spec)?, BodyEscaping::Json),
         },
         ReceiverKindTag::Slack => (builtin_template(SLACK_BODY), BodyEscaping::Json),
         ReceiverKindTag::PagerDuty => (builtin_template(PAGERDUTY_BODY), BodyEscaping::Json),
         ReceiverKindTag::ChatBot(platform) => {
-            let (bot, secret_file) = parse_chat_bot(table, platform, diagnostics);
+            let (bot, secret_file) = parse_chat_bot(table, platform);
             return Some(RawPayload::ChatBot(bot, secret_file));
         }
         ReceiverKindTag::Alertmanager | ReceiverKindTag::Exec | ReceiverKindTag::Email => {
@@ -128,15 +120,11 @@ fn parse_payload(
 
 /// Parses an alert receiver's user name for Basic authentication (RFC 7617 §2). Reports an error if it has a
 /// colon, or if the receiver also sets an `Authorization` header (`has_authorization`).
-fn parse_basic_auth_user(
-    value: &ConfigValue<'_>,
-    has_authorization: bool,
-    diagnostics: &mut Vec<Diagnostic>,
-) -> Option<String> {
-    let user = value.parse_non_empty_string(diagnostics)?;
+fn parse_basic_auth_user(value: &ConfigValue<'_>, has_authorization: bool) -> Option<String> {
+    let user = value.parse_non_empty_string()?;
     if user.contains(':') {
         // Do not echo the value: a password may follow the colon.
-        diagnostics.push(
+        value.report(
             Diagnostic::error(value.span.clone(), "`user` must not contain a colon")
                 .with_hint("put the password in `token_file`"),
         );
@@ -145,7 +133,7 @@ fn parse_basic_auth_user(
             value.key_span.clone(),
             "`user` conflicts with the `Authorization` header in `headers`",
         );
-        diagnostics.push(diagnostic.with_hint("remove either `user` or the header"));
+        value.report(diagnostic.with_hint("remove either `user` or the header"));
     }
     Some(user.to_owned())
 }
@@ -159,17 +147,13 @@ fn token_template(text: &str) -> MessageTemplate {
 
 /// Parses `text`, the `url` of an alert receiver, such as `http://host:port/path` or `https://[v6]/`. Reports
 /// an error at `value` and returns `None` if it is invalid.
-fn parse_url_value(
-    text: &str,
-    value: &ConfigValue<'_>,
-    diagnostics: &mut Vec<Diagnostic>,
-) -> Option<ReceiverUrl> {
+fn parse_url_value(text: &str, value: &ConfigValue<'_>) -> Option<ReceiverUrl> {
     match parse_url(text) {
         Ok(url) => Some(url),
         Err(reason) => {
             // The error does not quote the URL, which may contain a secret.
             let diagnostic = Diagnostic::error(value.span.clone(), format!("invalid `url`: {reason}"));
-            diagnostics.push(diagnostic.with_hint("for example, `\"https://hooks.example.com/services\"`"));
+            value.report(diagnostic.with_hint("for example, `\"https://hooks.example.com/services\"`"));
             None
         }
     }
@@ -225,35 +209,31 @@ pub(crate) fn split_host_port(text: &str) -> Result<(String, Option<u16>), Strin
 
 /// Parses the `headers` table of a webhook into lowercase HTTP header names and value templates, in which
 /// `{{token}}` stands for the webhook's secret token. Reports and skips invalid headers.
-fn parse_header_templates(
-    value: &ConfigValue<'_>,
-    diagnostics: &mut Vec<Diagnostic>,
-) -> Vec<(String, MessageTemplate)> {
+fn parse_header_templates(value: &ConfigValue<'_>) -> Vec<(String, MessageTemplate)> {
     let mut headers: Vec<(String, MessageTemplate)> = Vec::new();
-    for entry in value.parse_entries(diagnostics) {
+    for entry in value.parse_entries() {
         let is_token_byte = |byte: u8| byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&byte);
         let name = entry.key.to_ascii_lowercase();
         // RFC 9110 §5.1.
         if name.is_empty() || !name.bytes().all(is_token_byte) {
             // Do not echo the key: it may be a whole header line that includes a secret.
             let message = "invalid header name in `headers`";
-            diagnostics.push(Diagnostic::error(entry.key_span.clone(), message));
+            value.report(Diagnostic::error(entry.key_span.clone(), message));
         } else if ["host", "content-length", "connection", "transfer-encoding"].contains(&&*name) {
             let message =
                 format!("header `{}` is set automatically and cannot be overridden", format_value(entry.key));
-            diagnostics
-                .push(Diagnostic::error(entry.key_span.clone(), message).with_hint("remove this header"));
+            value.report(Diagnostic::error(entry.key_span.clone(), message).with_hint("remove this header"));
         } else if headers.iter().any(|(other, _)| *other == name) {
             let message = format!("duplicate header `{}`", format_value(entry.key));
-            diagnostics.push(Diagnostic::error(entry.key_span.clone(), message));
-        } else if let Some(text) = entry.parse_string(diagnostics) {
+            value.report(Diagnostic::error(entry.key_span.clone(), message));
+        } else if let Some(text) = entry.parse_string() {
             if !text.is_ascii() {
-                diagnostics.push(entry.invalid_value_error("an ASCII string"));
+                value.report(entry.invalid_value_error("an ASCII string"));
                 continue;
             }
             match MessageTemplate::parse(text, &[TOKEN_PLACEHOLDER]) {
                 Ok(template) => headers.push((name, template)),
-                Err(error) => diagnostics.push(template_diagnostic(&entry, &error, &[TOKEN_PLACEHOLDER])),
+                Err(error) => value.report(template_diagnostic(&entry, &error, &[TOKEN_PLACEHOLDER])),
             }
         }
     }
