@@ -1,5 +1,5 @@
 //! All code that touches sockets, disks and other programs. These modules do not import each other, except
-//! for [`clock`] and `detached`, so each can be read on its own. The exception is [`inventory`], which reuses
+//! for [`clock`], `detached` and `subprocess`, so each can be read on its own. The exception is [`inventory`], which reuses
 //! the HTTP client of [`notifier`] and the resolver of [`probe`].
 
 pub mod admin;
@@ -16,3 +16,4 @@ pub mod logs;
 pub mod notifier;
 pub mod probe;
 pub mod state;
+mod subprocess;

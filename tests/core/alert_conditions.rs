@@ -448,7 +448,7 @@ fn expiring_certificate_warns_and_escalates_in_its_last_days() {
         (AlertKind::CertificateExpiring, "192.0.2.11", true),
     ];
     assert_eq!(condition_keys(&conditions), expected);
-    assert!(conditions[0].summary.contains(" expires in 47 hours "), "{}", conditions[0].summary);
+    assert!(conditions[0].summary.contains(" expires in 1 day 23 h "), "{}", conditions[0].summary);
     assert_eq!(conditions[0].since, NOW - Duration::from_secs(60));
     sim.advance(DAY * 3);
     assert!(

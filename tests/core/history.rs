@@ -527,7 +527,7 @@ fn report_has_five_summary_lines_one_chart_and_one_row_for_brief_moves() {
         "Time: 2027-01-15 08:00:10 to 08:03:12 UTC (3 min 2 s).",
         "Time to detect: Failed nodes were marked down within 2.0 s",
         "Time to fail over: Removal from rotation took up to 2.0 s",
-        "Traffic affected: 34.4% of address space on average for 3 min 0 s, with a peak of 40.0% for 1 min 20 s.",
+        "Traffic affected: 34.4% of address space on average for 3 min, with a peak of 40.0% for 1 min 20 s.",
     ];
     assert!(
         lines.len() == 5 && lines.iter().zip(expected).all(|(line, start)| line.starts_with(start)),

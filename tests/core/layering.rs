@@ -45,7 +45,7 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
     (
         "io",
         &[
-            &["clock", "detached"],
+            &["clock", "detached", "subprocess"],
             &["admin", "dns_notify", "dnstap", "fleet", "git", "load", "logs", "notifier", "probe", "state"],
             &["inventory"],
         ],

@@ -12,6 +12,7 @@ use crate::cli::support::control_client::{ControlClient, ControlError};
 use crate::cli::support::table::format_age;
 use crate::cli::{print_stdout, report_failure};
 use steerdns_config::text::duration;
+use steerdns_core::base::text::format_time_span;
 use steerdns_core::observability::alert::message::humanize_rfc3339;
 use steerdns_core::observability::status::DrainProgress;
 use steerdns_io::admin::requests::{ClearOverrideRequest, OverrideRequest};
@@ -198,10 +199,7 @@ pub(crate) fn format_override(entry: &Value) -> String {
         (_, None) => "until cleared".into(),
     };
     let start = scheduled_start(entry).map_or_else(String::new, |(starts_in_secs, start_time)| {
-        format!(
-            "starts at {start_time} (in {}), ",
-            format_time_remaining(Duration::from_secs(starts_in_secs))
-        )
+        format!("starts at {start_time} (in {}), ", format_time_span(Duration::from_secs(starts_in_secs)))
     });
     let nodes = match entry["nodes"].as_array().map_or(0, Vec::len) {
         1 => "1 node".into(),

@@ -6,6 +6,7 @@ use serde_json::Value;
 
 use crate::cli::control::change_args::login_name;
 use steerdns_config::server::ServerConfig;
+use steerdns_core::base::text::to_single_line;
 use steerdns_core::health::overrides::MAX_TEXT_CHARS;
 use steerdns_io::admin::backend::AuditActor;
 use steerdns_io::clock::unix_now;
@@ -102,5 +103,5 @@ impl StateDirAccess<'_> {
 
 /// Shortens a user name or reason to one line of at most [`MAX_TEXT_CHARS`] characters.
 fn sanitize_text(text: &str) -> String {
-    text.trim().chars().take(MAX_TEXT_CHARS).map(|c| if c.is_control() { ' ' } else { c }).collect()
+    to_single_line(text.trim(), MAX_TEXT_CHARS)
 }

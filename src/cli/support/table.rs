@@ -32,7 +32,7 @@ pub(crate) fn format_table(rows: &[Vec<String>], use_color: bool) -> Vec<String>
     let widths: Vec<usize> = (0..columns).map(width).collect();
     let line = |row: &Vec<String>| {
         let cells = row.iter().zip(&widths).map(|(cell, width)| {
-            let plain: String = cell.chars().map(|c| if c.is_control() { ' ' } else { c }).collect();
+            let plain = cell.replace(char::is_control, " ");
             let padding = " ".repeat(width.saturating_sub(plain.chars().count()));
             let color = CELL_COLORS.iter().find(|(value, _)| use_color && *value == plain);
             color

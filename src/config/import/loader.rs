@@ -13,6 +13,7 @@ use crate::diagnostic::{Diagnostic, SourceFile};
 use crate::read::{FileSystem, parent_directory};
 use crate::text::wording::format_value;
 use crate::zonefile::encoding;
+use steerdns_core::base::text::matches_glob_by;
 
 /// The maximum number of files read in one import. Mutual includes could otherwise multiply.
 const MAX_FILES: usize = 10_000;
@@ -176,28 +177,8 @@ pub(super) fn resolve_relative_to(parent: &Path, path: &str) -> PathBuf {
 
 /// Returns whether `name` matches a pattern with `*` and `?`.
 pub(super) fn matches_glob(name: &str, pattern: &str) -> bool {
-    // `star` holds the position of the last `*` and the end of its match so far. On a mismatch it matches one
-    // more character, which avoids recursion.
     let (name, pattern): (Vec<char>, Vec<char>) = (name.chars().collect(), pattern.chars().collect());
-    let (mut name_pos, mut pattern_pos, mut star) = (0, 0, None);
-    while name_pos < name.len() {
-        match pattern.get(pattern_pos) {
-            Some('*') => {
-                star = Some((pattern_pos, name_pos));
-                pattern_pos += 1;
-            }
-            Some(&wanted) if wanted == '?' || wanted == name[name_pos] => {
-                name_pos += 1;
-                pattern_pos += 1;
-            }
-            _ => {
-                let Some((star_pos, match_end)) = star else { return false };
-                star = Some((star_pos, match_end + 1));
-                (pattern_pos, name_pos) = (star_pos + 1, match_end + 1);
-            }
-        }
-    }
-    pattern[pattern_pos..].iter().all(|rest| *rest == '*')
+    matches_glob_by(&pattern, &name, |wanted, found| wanted == '?' || wanted == found)
 }
 
 #[cfg(test)]

@@ -20,6 +20,7 @@ use crate::zonefile::normalize::{
     NormalizedZoneFile, ZoneSyntax, normalize_zone_file, quote_character_string,
 };
 use crate::zonefile::{VendorRecord, ZoneDialect, ZoneFile, parse_zone_file, parse_zone_file_with_dialect};
+use steerdns_core::base::text::encode_hex;
 use steerdns_core::dns::wire::name::Name;
 use steerdns_core::dns::zone::record::{Record, rtype};
 
@@ -224,7 +225,7 @@ pub(super) fn format_record(record: &Record) -> (String, String) {
     if reparsed.first().is_some_and(|reparsed| reparsed.rdata == record.rdata) {
         return (record_type, data);
     }
-    let digits: String = record.rdata.iter().map(|byte| format!("{byte:02x}")).collect();
+    let digits = encode_hex(&record.rdata);
     (record_type, format!("\\# {} {digits}", record.rdata.len()))
 }
 

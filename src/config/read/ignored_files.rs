@@ -14,7 +14,8 @@ use crate::read::filesystem::{CLUSTERS_FILE, FileSystem, has_config_extension};
 use crate::schema::EXPECTATIONS_SUFFIX;
 use crate::tables::csv;
 use crate::text::idn;
-use crate::text::wording::{closest_match, format_and_more, format_value};
+use crate::text::wording::{closest_match, format_value};
+use steerdns_core::base::text::format_and_more;
 use steerdns_core::dns::wire::name::Name;
 
 /// A zone file has one of these among its first tokens, including comments.

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use crate::diagnostic::{Diagnostic, SourceFile, SourceSpan};
 use crate::document::{ConfigValue, SpannedValue, TableReader};
 use crate::text::file_kind::FileKind;
-use crate::text::wording::{format_and_more, format_value};
+use crate::text::wording::format_value;
+use steerdns_core::base::text::format_and_more;
 use steerdns_core::topology::geo::location::Prefix;
 use steerdns_core::topology::geo::subnet_locations::enclosing_subnet;
 

@@ -33,12 +33,6 @@ pub fn closest_match<'a>(input: &str, candidates: impl IntoIterator<Item = &'a s
     similar.min_by_key(|(distance, _)| *distance).map(|(_, candidate)| candidate)
 }
 
-/// Returns a suffix such as ` (and 2 more)` for a message that names only the first item, or an empty string
-/// if `more` is 0.
-pub(crate) fn format_and_more(more: usize) -> String {
-    if more == 0 { String::new() } else { format!(" (and {more} more)") }
-}
-
 /// Formats a value for a message: truncated, on one line, and with invisible characters shown as code points.
 /// The credentials of a URL are redacted first, because a truncated URL no longer shows where they end.
 pub fn format_value(text: &str) -> String {

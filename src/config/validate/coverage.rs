@@ -12,6 +12,7 @@ use crate::clusters::policies::{RawClusterOrder, RawPolicy};
 use crate::diagnostic::{Diagnostic, Severity, SourceSpan, downgrade_errors, has_errors};
 use crate::document::SpannedValue;
 use crate::text::wording::format_list;
+use steerdns_core::base::text::format_and_more;
 use steerdns_core::steering::rules::{Policy, RuleOrder};
 use steerdns_core::steering::service::Ipv6Mode;
 use steerdns_core::topology::cluster::{ClusterId, Inventory, IpFamily};
@@ -268,8 +269,5 @@ fn missing_family_error(
 fn format_cluster_list(ids: &[&ClusterId], inventory: &Inventory) -> String {
     let keys: Vec<&str> =
         ids.iter().take(LISTED_CLUSTERS_MAX).map(|id| &*inventory.cluster(**id).key).collect();
-    match ids.len() - keys.len() {
-        0 => format_list(&keys, "and"),
-        more => format!("{} (and {more} more)", format_list(&keys, "and")),
-    }
+    format_list(&keys, "and") + &format_and_more(ids.len() - keys.len())
 }

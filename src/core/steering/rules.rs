@@ -9,6 +9,7 @@ use serde::Serialize;
 
 use super::distance::DistanceModel;
 use super::shares::{ShareId, TrafficShare};
+use crate::base::text::format_coarse_time_span;
 use crate::topology::cluster::ClusterId;
 use crate::topology::geo::location::{Continent, Country, GeoLocation, GeoPoint, Prefix, Subdivision};
 
@@ -168,13 +169,9 @@ pub struct RttTableDate {
 }
 
 impl RttTableDate {
-    /// Formats the age of the newest measurement at Unix time `now`, in hours or days.
+    /// Formats the age of the newest measurement at Unix time `now`.
     pub(crate) fn format_age(&self, now: Duration) -> String {
-        match now.saturating_sub(self.measured_until).as_secs() / 3600 {
-            1 => "1 hour".into(),
-            hours if hours < 48 => format!("{hours} hours"),
-            hours => format!("{} days", hours / 24),
-        }
+        format_coarse_time_span(now.saturating_sub(self.measured_until))
     }
 }
 

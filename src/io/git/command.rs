@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 
 use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::base::processes::ProcessGroupGuard;
+use steerdns_core::base::text::to_single_line;
 
 /// The most that is read from stdout and from stderr. More output aborts the command.
 const MAX_OUTPUT_BYTES: usize = 16 << 20;
@@ -277,12 +278,7 @@ fn extract_error_line(stderr: &[u8]) -> Option<String> {
     let lines = || stderr.lines().map(str::trim).filter(|line| !line.is_empty());
     let errors = lines().filter_map(|line| line.strip_prefix("fatal: ").or(line.strip_prefix("error: ")));
     let line = errors.chain(lines().rev()).next()?;
-    Some(
-        line.chars()
-            .map(|character| if character.is_control() { ' ' } else { character })
-            .take(300)
-            .collect(),
-    )
+    Some(to_single_line(line, 300))
 }
 
 #[cfg(test)]

@@ -2,33 +2,25 @@
 //! means it was delivered.
 
 use std::io;
-use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::os::unix::process::ExitStatusExt;
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::process::Command;
 use tokio::time::timeout;
 
 use super::redact::SecretRedactor;
 use super::{DeliveryError, MAX_RESPONSE_BYTES, response};
-use steerdns_core::base::processes::{COMMAND_PATH, ProcessGroupGuard, effective_home_dir};
+use crate::subprocess::{CapturedOutput, OutputLimits, isolated_command, spawn_piped};
+use steerdns_core::base::processes::effective_home_dir;
 use steerdns_core::observability::alert::receiver::ExecReceiverConfig;
 
 /// Exit status that means the program will never deliver this message: `EX_DATAERR` from sysexits.h.
 const EXIT_REJECTED: i32 = 65;
-/// How long to wait for remaining output after the program exits. A child that left the process group may
-/// keep the pipes open.
-const OUTPUT_DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
+const OUTPUT_LIMITS: OutputLimits =
+    OutputLimits { max_bytes: MAX_RESPONSE_BYTES, drain_timeout: Duration::from_millis(500) };
 /// Number of trailing stderr lines included in an error, because a traceback ends with its cause.
 const ERROR_TAIL_LINES: usize = 3;
-
-/// The first bytes of a program's stdout and stderr.
-#[derive(Default)]
-struct CapturedOutput {
-    stdout: Vec<u8>,
-    stderr: Vec<u8>,
-}
 
 /// Delivers an alert notification by running the configured program with `input` on stdin. The program's exit
 /// status and output determine the result.
@@ -91,59 +83,20 @@ async fn run_program(
     let to_error = |description: &str, error: io::Error| {
         DeliveryError::Transient(format!("{description} `{program}`: {error}"))
     };
-    let mut child =
-        build_command(program, config).spawn().map_err(|error| to_error("cannot start", error))?;
-    let group = ProcessGroupGuard::from_leader(child.id());
-    let pipes = (child.stdin.take(), child.stdout.take(), child.stderr.take());
-    let (Some(mut stdin), Some(stdout), Some(stderr)) = pipes else {
-        unreachable!("the command's stdin, stdout and stderr should be piped")
-    };
-    // The program does not have to read its input: only the exit status matters.
-    let write_input = async move { _ = stdin.write_all(format!("{input}\n").as_bytes()).await };
-    let pipe_io = async {
-        tokio::join!(
-            write_input,
-            capture_output(stdout, &mut captured.stdout),
-            capture_output(stderr, &mut captured.stderr)
-        )
-    };
-    let (mut pipe_io, mut is_open) = (Box::pin(pipe_io), true);
-    let mut exit = Box::pin(timeout(config.timeout, child.wait()));
-    let status = loop {
-        tokio::select! {
-            status = &mut exit => break status,
-            _ = &mut pipe_io, if is_open => is_open = false,
-        }
-    };
-    // Kill leftover child processes, which would keep the pipes open.
-    drop(group);
-    if is_open {
-        let _ = timeout(OUTPUT_DRAIN_TIMEOUT, pipe_io).await;
-    }
+    let (mut child, pipes) =
+        spawn_piped(build_command(program, config)).map_err(|error| to_error("cannot start", error))?;
+    let (exit, input) = (timeout(config.timeout, child.wait()), input + "\n");
+    let status = pipes.exchange_until(exit, input.as_bytes(), OUTPUT_LIMITS, captured).await;
     status.ok().transpose().map_err(|error| to_error("failed to wait for", error))
 }
 
-/// Builds the command that runs an alert receiver's `program`, with a minimal environment, piped standard
-/// streams and its own process group.
+/// Builds the command that runs an alert receiver's `program`.
 fn build_command(program: &str, config: &ExecReceiverConfig) -> Command {
-    let mut command = std::process::Command::new(program);
+    let mut command = isolated_command(program);
     command.args(config.command.iter().skip(1).map(|arg| &arg.0));
     // Cloud provider CLIs store files in the home directory, and alerts are UTF-8.
-    command
-        .env_clear()
-        .env("PATH", COMMAND_PATH)
-        .env("LC_ALL", "C.UTF-8")
-        .envs(effective_home_dir().map(|home| ("HOME", home)));
+    command.env("LC_ALL", "C.UTF-8").envs(effective_home_dir().map(|home| ("HOME", home)));
     command.envs(config.environment.iter().map(|(name, value)| (name, &value.0)));
-    command.current_dir("/").stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    command.process_group(0);
-    Command::from(command)
-}
-
-/// Reads a pipe to EOF and stores the first [`MAX_RESPONSE_BYTES`] bytes in `captured`.
-async fn capture_output(mut pipe: impl AsyncRead + Unpin, captured: &mut Vec<u8>) {
-    let mut buf = [0; 4096];
-    while let Ok(len @ 1..) = pipe.read(&mut buf).await {
-        captured.extend_from_slice(&buf[..len.min(MAX_RESPONSE_BYTES - captured.len())]);
-    }
+    command.stdin(Stdio::piped());
+    command
 }

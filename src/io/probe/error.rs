@@ -4,6 +4,7 @@ use std::io;
 use std::sync::Arc;
 
 use steerdns_core::base::io_error;
+use steerdns_core::base::text::to_single_line;
 use steerdns_core::health::verdict::FailureCause;
 
 /// Maximum length of text taken from a target.
@@ -55,9 +56,7 @@ impl ProbeError {
 /// Converts untrusted text into one short line without control characters, safe for logs, terminals and
 /// responses.
 pub(super) fn sanitize_line(text: &str) -> Arc<str> {
-    let plain: String =
-        text.chars().take(MAX_MESSAGE_CHARS).map(|c| if c.is_control() { ' ' } else { c }).collect();
-    plain.trim().into()
+    to_single_line(text, MAX_MESSAGE_CHARS).trim().into()
 }
 
 /// Replaces the query string of each path, URL or stream name in `text` with `?…`, because query strings

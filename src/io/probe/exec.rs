@@ -1,21 +1,18 @@
 //! Runs `exec` checks, which follow the Nagios plugin conventions: the exit status is the result, and the
 //! first output line is the reason.
-#![allow(clippy::disallowed_methods, reason = "I/O layer: spawns processes")]
 
-use std::os::unix::process::{CommandExt, ExitStatusExt};
-use std::pin::pin;
-use std::process::{ExitStatus, Stdio};
+use std::os::unix::process::ExitStatusExt;
+use std::process::ExitStatus;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::process::Command;
 use tokio::sync::Semaphore;
 
 use super::deadline::ProbeDeadline;
 use super::error::ProbeError;
 use super::{TargetProbeState, perfdata, stderr};
-use steerdns_core::base::processes::{COMMAND_PATH, ProcessGroupGuard};
+use crate::subprocess::{CapturedOutput, OutputLimits, isolated_command, spawn_piped};
 use steerdns_core::health::check::ExecCheck;
 use steerdns_core::health::probe_details::ProbeDetail;
 use steerdns_core::health::target::ProbeSpec;
@@ -26,15 +23,10 @@ const MAX_CONCURRENT: usize = 128;
 /// Additional slots for targets whose commands keep timing out, so that failed nodes do not delay the probes
 /// of healthy ones.
 const MAX_CONCURRENT_HUNG: usize = 64;
-/// How much of each output stream is captured. The rest is read and discarded.
-const MAX_OUTPUT_BYTES: usize = 4096;
+const OUTPUT_LIMITS: OutputLimits =
+    OutputLimits { max_bytes: 4096, drain_timeout: Duration::from_millis(100) };
 /// Maximum characters of stdout in a failure message when stderr follows, so that both fit.
 const SUMMARY_MAX: usize = 70;
-/// How long to wait for remaining output after the command exits. A child that left the process group may
-/// keep the pipe open.
-const OUTPUT_DRAIN_TIMEOUT: Duration = Duration::from_millis(100);
-/// The environment of commands, in addition to [`EXEC_VARIABLES`](steerdns_core::health::check::EXEC_VARIABLES).
-const ENVIRONMENT: [(&str, &str); 2] = [("PATH", COMMAND_PATH), ("LC_ALL", "C")];
 
 /// Limits how many of a check's commands run concurrently.
 #[derive(Debug)]
@@ -49,13 +41,6 @@ impl Default for CommandSlots {
     fn default() -> CommandSlots {
         CommandSlots { normal: Semaphore::new(MAX_CONCURRENT), hung: Semaphore::new(MAX_CONCURRENT_HUNG) }
     }
-}
-
-/// The first bytes of a command's stdout and stderr.
-#[derive(Default)]
-struct CommandOutput {
-    stdout: Vec<u8>,
-    stderr: Vec<u8>,
 }
 
 /// Runs an `exec` health check's command, once `slots` (the concurrency limit) admits it, and judges the
@@ -78,7 +63,7 @@ pub(super) async fn probe_exec(
     })?;
     // The command's timeout starts when it gets its slot. A timeout is therefore the target's failure even
     // after waiting for a slot, so when many targets fail at once, all of them are detected.
-    let mut output = CommandOutput::default();
+    let mut output = CapturedOutput::default();
     let run_result = deadline.restart().run_step(LAYER, run_command(spec, check, &mut output)).await;
     match &run_result {
         Err(ProbeError::Target(_)) => _ = target_state.consecutive_timeouts.fetch_add(1, Relaxed),
@@ -151,34 +136,14 @@ fn local_error(message: &str) -> ProbeError {
 async fn run_command(
     spec: &ProbeSpec,
     check: &ExecCheck,
-    output: &mut CommandOutput,
+    output: &mut CapturedOutput,
 ) -> Result<ExitStatus, ProbeError> {
-    let mut child = build_command(spec, check).spawn().map_err(|error| {
+    let (mut child, pipes) = spawn_piped(build_command(spec, check)).map_err(|error| {
         let program = check.command.first().map_or("", String::as_str);
         local_error(&format!("cannot run `{program}`: {error}"))
     })?;
-    let group = ProcessGroupGuard::from_leader(child.id());
-    let (stdout, stderr) = child
-        .stdout
-        .take()
-        .zip(child.stderr.take())
-        .expect("the command's stdout and stderr should be piped");
-    // Read both pipes concurrently, because the command blocks when either is full.
-    let mut reading = pin!(async {
-        tokio::join!(capture_output(stdout, &mut output.stdout), capture_output(stderr, &mut output.stderr));
-    });
-    let (status, is_open) = tokio::select! {
-        biased;
-        status = child.wait() => (status, true),
-        () = &mut reading => (child.wait().await, false),
-    };
-    let status = status.map_err(|error| local_error(&format!("failed to wait for the command: {error}")))?;
-    // Kill leftover child processes, which would keep the pipe open.
-    drop(group);
-    if is_open {
-        let _ = tokio::time::timeout(OUTPUT_DRAIN_TIMEOUT, reading).await;
-    }
-    Ok(status)
+    let status = pipes.exchange_until(child.wait(), &[], OUTPUT_LIMITS, output).await;
+    status.map_err(|error| local_error(&format!("failed to wait for the command: {error}")))
 }
 
 /// Replaces each `${NAME}` in an argument with the variable's value.
@@ -192,13 +157,10 @@ fn build_command(spec: &ProbeSpec, check: &ExecCheck) -> Command {
     let variables = target_variables(spec);
     let mut args = check.command.iter();
     // The program name is used literally. Variables are only expanded in its arguments.
-    let mut command = std::process::Command::new(args.next().map_or("", String::as_str));
-    command.args(args.map(|arg| expand_variables(arg, &variables))).env_clear().envs(ENVIRONMENT);
+    let mut command = isolated_command(args.next().map_or("", String::as_str));
+    command.args(args.map(|arg| expand_variables(arg, &variables))).env("LC_ALL", "C");
     command.envs(variables.iter().filter(|(_, value)| !value.is_empty()).map(|(name, value)| (*name, value)));
-    command.current_dir("/").stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    // Use a separate process group, so that all children can be killed with the command.
-    command.process_group(0);
-    Command::from(command)
+    command
 }
 
 /// Returns the names and values of the variables that tell an `exec` health check's command what to probe,
@@ -215,15 +177,6 @@ fn target_variables(spec: &ProbeSpec) -> [(&'static str, String); 5] {
     ];
     let mut names = steerdns_core::health::check::EXEC_VARIABLES.into_iter();
     values.map(|value| (names.next().expect("EXEC_VARIABLES should have a name for each value"), value))
-}
-
-/// Reads a pipe to EOF and stores the first [`MAX_OUTPUT_BYTES`] bytes in `captured`.
-async fn capture_output(mut pipe: impl AsyncRead + Unpin, captured: &mut Vec<u8>) {
-    // Allocate on the heap to keep the futures of all other probe kinds small.
-    let mut buffer = vec![0; MAX_OUTPUT_BYTES];
-    while let Ok(length @ 1..) = pipe.read(&mut buffer).await {
-        captured.extend_from_slice(&buffer[..length.min(MAX_OUTPUT_BYTES - captured.len())]);
-    }
 }
 
 #[cfg(test)]

@@ -20,6 +20,7 @@ use super::http_client::{HttpOrigin, ProbeRequest};
 use super::ice::{self, IceNonces};
 use super::sdp::{self, IceCredentials};
 use super::{ProbeContext, random_bytes};
+use steerdns_core::base::text::encode_hex;
 use steerdns_core::base::uri;
 use steerdns_core::health::check::HttpVersion;
 use steerdns_core::health::http_resource::WhipCheck;
@@ -69,6 +70,7 @@ async fn probe_session(
 ) -> Result<(), ProbeError> {
     let deadline = &probe.deadline;
     let local_credentials = IceCredentials {
+        // ICE allows hexadecimal digits in credentials (RFC 8839 §5.4).
         ufrag: random_bytes::<4>().map(encode_hex)?,
         password: random_bytes::<16>().map(encode_hex)?,
     };
@@ -122,12 +124,6 @@ fn select_candidate(candidates: &[SocketAddr], target_ips: [IpAddr; 2]) -> Resul
             format!("SDP answer has no UDP candidate for {} (candidates: {others})", target_ips[0]),
         )
     })
-}
-
-/// Encodes bytes as hexadecimal digits, which ICE allows in credentials (RFC 8839 §5.4: letters, digits, `+`
-/// and `/`).
-fn encode_hex<const N: usize>(bytes: [u8; N]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// Ends a WHIP session by sending DELETE on drop, whether the probe finished or was canceled.

@@ -83,34 +83,20 @@ use steerdns_core::dns::wire::cookie::COOKIE_SECRET_LEN;
 use steerdns_core::health::target::TargetKey;
 use steerdns_core::health::target_status::MAX_VERDICT_AGE;
 
-/// All files that must be preserved, in addition to those in [`KEYS_DIR`]. Anything else in the state
-/// directory can be rebuilt or is not ours.
-pub const PERSISTENT_FILES: [&str; 20] = [
-    VERDICTS_FILE,
-    COOKIE_SECRET_FILE,
-    SERIALS_FILE,
-    ALERTS_FILE,
-    AUDIT_FILE,
-    audit::ROTATED_FILE,
-    COMMITS_FILE,
-    EVICTIONS_FILE,
-    failbacks::FAILBACKS_FILE,
-    fleet::CREDENTIALS_FILE,
-    fleet::FLEET_STATE_FILE,
-    fleet::FLEET_COMMANDS_FILE,
-    demand::FILE,
-    overrides::OVERRIDES_FILE,
-    acme_legacy::LEGACY_CHALLENGES_FILE,
-    journal::JOURNAL_FILE,
-    MEMBERSHIPS_FILE,
-    parent_ds::PARENT_DS_FILE,
-    path_baselines::FILE,
-    WITHDRAWAL_FILE,
-];
+/// The files that must be preserved, but are not quarantined at startup. The valid entries of a corrupt log or
+/// list of overrides are still used, and quarantining the fleet credentials would not help.
+const UNCHECKED_FILES: [&str; 5] =
+    [AUDIT_FILE, audit::ROTATED_FILE, CREDENTIALS_FILE, OVERRIDES_FILE, JOURNAL_FILE];
 /// The maximum size of a state file: about 200,000 verdicts or baselines, or 100,000 alerts.
 const MAX_FILE_BYTES: usize = 64 << 20;
 /// The version of the file formats.
 const FORMAT_VERSION: u32 = 1;
+
+/// Returns all files that must be preserved, in addition to those in [`KEYS_DIR`]. Anything else in the state
+/// directory can be rebuilt or is not ours.
+pub fn persistent_files() -> impl Iterator<Item = &'static str> {
+    quarantine::CHECKED_FILES.into_iter().map(|(file, ..)| file).chain(UNCHECKED_FILES)
+}
 
 /// Parses the JSON state file `name` and passes it through `convert`. Returns the default if the file does
 /// not exist.
@@ -330,7 +316,7 @@ mod tests {
     fn every_reader_rejects_an_oversized_file() {
         let directory = tempfile::tempdir().unwrap();
         let state_dir = directory.path();
-        for name in PERSISTENT_FILES {
+        for name in persistent_files() {
             File::create(state_dir.join(name)).unwrap().set_len(3 << 30).unwrap();
         }
         let large = "larger than 64 MiB";

@@ -28,10 +28,9 @@ pub struct CorruptStateFile {
 /// Checks that a state file can be read.
 type StateFileCheck = fn(&Path, SystemTime) -> Result<(), String>;
 
-/// The files checked at startup, each with its check and with the impact on operators if it is corrupt.
-/// Overrides are excluded because the valid entries of a corrupt file are still used. Fleet credentials are
-/// excluded because quarantining them would not help.
-const CHECKED_FILES: [(&str, StateFileCheck, Option<&str>); 15] = [
+/// The files that are preserved in backups and checked at startup, each with its check and with the impact on
+/// operators if it is corrupt.
+pub(super) const CHECKED_FILES: [(&str, StateFileCheck, Option<&str>); 15] = [
     (VERDICTS_FILE, |state_dir, now| read_verdicts(state_dir, now).map(drop), None),
     (
         SERIALS_FILE,

@@ -18,6 +18,7 @@ use super::owner::FileOwnership;
 use steerdns_config::text::archives::ArchiveFormat;
 use steerdns_config::text::file_kind::FileKind;
 use steerdns_core::authority::plan::input::GitCommit;
+use steerdns_core::base::text::encode_hex;
 
 /// The archive format version. No other version is read or written.
 const FORMAT_VERSION: u32 = 1;
@@ -288,7 +289,7 @@ fn hash_stream(reader: &mut impl Read) -> io::Result<(u64, String)> {
     let (mut hash, mut total_bytes, mut buffer) = (Sha256::new(), 0, vec![0; 64 << 10]);
     loop {
         match reader.read(&mut buffer)? {
-            0 => return Ok((total_bytes, finalize_hex(hash))),
+            0 => return Ok((total_bytes, encode_hex(hash.finalize()))),
             len => {
                 hash.update(&buffer[..len]);
                 total_bytes += len as u64;
@@ -303,10 +304,5 @@ fn checksum_line(manifest: &[u8]) -> String {
 }
 
 fn sha256_hex(bytes: &[u8]) -> String {
-    finalize_hex(Sha256::new().chain_update(bytes))
-}
-
-/// Returns the digest in lowercase hex.
-fn finalize_hex(hash: Sha256) -> String {
-    hash.finalize().iter().map(|byte| format!("{byte:02x}")).collect()
+    encode_hex(Sha256::digest(bytes))
 }

@@ -25,6 +25,7 @@ use steerdns_config::read::{FileSystem, has_config_extension};
 use steerdns_config::server::git::CURRENT_LINK;
 use steerdns_config::server::{self, ServerConfig};
 use steerdns_config::text::wording::format_value;
+use steerdns_core::base::text::format_and_more;
 use steerdns_io::admin::control;
 use steerdns_io::git::mirror::GitMirror;
 use steerdns_io::load::disk::list_files;
@@ -188,7 +189,7 @@ fn load_and_validate(
         let is_expected = match entry_path {
             EntryPath::Config | EntryPath::WorkingCopy(..) => true,
             EntryPath::StateDir(name) => {
-                state::PERSISTENT_FILES.contains(&&**name) || state::is_key_path(name)
+                state::persistent_files().any(|file| file == name) || state::is_key_path(name)
             }
             EntryPath::ConfigDir(_) | EntryPath::Absolute(_) => false,
         };
@@ -272,11 +273,7 @@ impl RestorePlan {
         let conflicts =
             self.find_conflicts(replace).map_err(|error| format!("cannot list existing files: {error}"))?;
         if let (Some(first), false) = (conflicts.first(), replace) {
-            let more = if conflicts.len() > 1 {
-                format!(" (and {} more)", conflicts.len() - 1)
-            } else {
-                String::new()
-            };
+            let more = format_and_more(conflicts.len() - 1);
             let first = first.display();
             return Err(format!(
                 "`{first}` already exists{more}; use `--replace` to rename existing files to \
@@ -342,9 +339,8 @@ impl RestorePlan {
             list_files(&zones).unwrap_or_default().into_iter().filter(|name| has_config_extension(name));
         conflicts.extend(zone_files.map(|name| zones.join(name)));
         // The previous last known good configuration must not come back either.
-        let state_files = state::PERSISTENT_FILES
-            .iter()
-            .chain([&last_good::LAST_GOOD_FILE])
+        let state_files = state::persistent_files()
+            .chain([last_good::LAST_GOOD_FILE])
             .map(|name| self.state_dir.join(name));
         conflicts.extend(state_files.filter(|path| path.symlink_metadata().is_ok()));
         // Leftover DNSSEC keys would sign alongside those from the backup.

@@ -88,7 +88,7 @@ pub fn create_backup(
         // Save all of it, because an existing working copy is assumed to be complete.
         collector.add_directory(&tree)?;
     }
-    for name in state::PERSISTENT_FILES {
+    for name in state::persistent_files() {
         collector.add_file(&server.state.join(name))?;
     }
     collector.add_directory(&server.state.join(state::KEYS_DIR))?;

@@ -46,6 +46,7 @@ use steerdns_core::authority::impact::drained_nodes::RotationState;
 use steerdns_core::authority::impact::removals::format_names_with_verb;
 use steerdns_core::authority::plan::Plan;
 use steerdns_core::authority::publisher::{Publisher, PublisherEvent};
+use steerdns_core::base::text::join_truncated;
 use steerdns_core::dns::dnssec::signer::ZoneSigner;
 use steerdns_core::health::overrides::NodeSelector;
 use steerdns_core::observability::alert::large_removal::LargeRemoval;
@@ -438,10 +439,7 @@ fn report_reload(
     let mut message = String::from("reloaded");
     let removed_zones = zones_only_in(old_plan, &loaded.plan);
     for (zones, label) in [(&removed_zones, "removed"), (&zones_only_in(&loaded.plan, old_plan), "added")] {
-        let mut listed = zones[..zones.len().min(MAX_LISTED_ZONES)].join(", ");
-        if zones.len() > MAX_LISTED_ZONES {
-            listed += &format!(" and {} more", zones.len() - MAX_LISTED_ZONES);
-        }
+        let listed = join_truncated(zones, MAX_LISTED_ZONES);
         match zones.len() {
             0 => {}
             1 => message += &format!("; {label} zone {listed}"),

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::git_sync::{CommitError, GitSync, INTERACTIVE_GIT_TIMEOUT, git_error_kind};
 use crate::overrides::sanitize_line;
 use crate::requests::ExpectationMode;
+use steerdns_core::base::text::format_and_more;
 use steerdns_core::observability::alert::git_sync::{CommitPin, GitSyncState, short_commit_id};
 use steerdns_io::admin::error::AdminError;
 use steerdns_io::admin::events::EventKind;
@@ -29,8 +30,7 @@ impl GitSync {
         };
         let warnings = self.apply_commit(&id, ExpectationMode::ReportOnly).map_err(
             |CommitError { kind, message: error, other_errors, .. }| {
-                let more =
-                    if other_errors > 0 { format!(" (and {other_errors} more)") } else { String::new() };
+                let more = format_and_more(other_errors);
                 let (rejected_id, active_id) =
                     (short_commit_id(&id), short_commit_id(&self.status.active_commit));
                 let message = format!(

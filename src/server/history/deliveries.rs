@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use super::HistoryWriter;
 use steerdns_core::base::lock::lock_ignore_poison;
+use steerdns_core::base::text::format_and_more;
 use steerdns_core::observability::alert::condition::{AlertKey, sanitize_line};
 use steerdns_core::observability::alert::notification::{Alert, AlertEvent, Notification};
 use steerdns_core::observability::history::entry::{
@@ -103,8 +104,7 @@ impl DeliveryTracker {
                     .collect();
                 let most_severe = new.iter().max_by_key(|alert| alert.identity.kind.severity())?;
                 let prefix = if is_resolved { "resolved: " } else { "" };
-                let more =
-                    if new.len() > 1 { format!(" (and {} more)", new.len() - 1) } else { String::new() };
+                let more = format_and_more(new.len() - 1);
                 let summary = sanitize_line(&format!("{prefix}{}{more}", most_severe.summary));
                 Some((
                     AlertRecord { alert: most_severe.identity.kind.name().into(), event, summary },

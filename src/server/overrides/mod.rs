@@ -14,7 +14,6 @@ use std::time::{Duration, Instant, SystemTime};
 
 use serde_json::json;
 
-pub use self::start_time::format_time_remaining;
 use crate::error::ReplySender;
 use crate::state_writer::StateWriter;
 use crate::stats::ServerStats;
@@ -26,6 +25,7 @@ use steerdns_core::authority::impact::last_resort::find_last_resort_clusters;
 use steerdns_core::authority::plan::ServiceGroup;
 use steerdns_core::authority::publisher::Publisher;
 use steerdns_core::authority::snapshot::Snapshot;
+use steerdns_core::base::text::{format_time_span, to_single_line};
 use steerdns_core::health::overrides::{
     ClearScope, MAX_OVERRIDES, MAX_TEXT_CHARS, NodeSelector, OverrideChange, OverrideEvent, OverrideStage,
     RuntimeOverride, ScheduledStart,
@@ -192,9 +192,7 @@ pub(crate) fn validate_request(
 
 /// Truncates operator input, replaces control characters with spaces, and trims the result.
 pub(crate) fn sanitize_line(text: &str) -> String {
-    let plain: String =
-        text.chars().take(MAX_TEXT_CHARS).map(|c| if c.is_control() { ' ' } else { c }).collect();
-    plain.trim().to_owned()
+    to_single_line(text, MAX_TEXT_CHARS).trim().to_owned()
 }
 
 /// Resolves the nodes named in a request to set or clear an override (`sin-1` to `sin/sin-1`), and computes
@@ -237,7 +235,7 @@ pub(crate) fn prepare_change(
                 format!(
                     "at {} (in {}) ",
                     start_time::format_start_time(start.unix_ms),
-                    format_time_remaining(delay)
+                    format_time_span(delay)
                 )
             });
             // Keep the prefix `TARGET (`: `replay_overrides` parses it from the audit log.

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 
-use steerdns_config::text::wording::format_count;
 use steerdns_core::observability::alert::message::{format_date, format_rfc3339, humanize_rfc3339};
 
 /// How far in the future an override may start.
@@ -39,22 +38,6 @@ pub(super) fn parse_start_time(text: &str, now: Duration) -> Result<u64, String>
 /// Formats the start time of a scheduled node override (such as a drain) in the form `2027-01-10 02:00 UTC`.
 pub(super) fn format_start_time(unix_ms: u64) -> String {
     humanize_rfc3339(&format_rfc3339(Duration::from_millis(unix_ms)))
-}
-
-/// Formats a duration using at most its two largest units, such as `20 days 5 h`.
-pub fn format_time_remaining(remaining: Duration) -> String {
-    let seconds = remaining.as_secs();
-    let (days, hours, minutes) = (seconds / 86_400, seconds / 3600 % 24, seconds / 60 % 60);
-    let join_units = |first: String, second: u64, unit: &str| match second {
-        0 => first,
-        _ => format!("{first} {second} {unit}"),
-    };
-    match (days, hours, minutes) {
-        (0, 0, 0) => format!("{seconds} s"),
-        (0, 0, _) => format!("{minutes} min"),
-        (0, ..) => join_units(format!("{hours} h"), minutes, "min"),
-        _ => join_units(format_count(usize::try_from(days).unwrap_or(usize::MAX), "day"), hours, "h"),
-    }
 }
 
 #[cfg(test)]
@@ -105,12 +88,5 @@ mod tests {
         assert_eq!(parse_start_time("2026-12-20 21:14", NOW), Err(format!("{passed}: {example}")));
         let far = "`2028-01-10 02:00` is more than a year in the future";
         assert_eq!(parse_start_time("2028-01-10 02:00", NOW), Err(format!("{far}: {example}")));
-    }
-
-    #[test]
-    fn time_remaining_uses_at_most_two_units() {
-        let waits = [7, 60, 3599, 3600, 3700, 86_400, 20 * 86_400 + 5 * 3600 + 59];
-        let expected = ["7 s", "1 min", "59 min", "1 h", "1 h 1 min", "1 day", "20 days 5 h"];
-        assert_eq!(waits.map(|seconds| format_time_remaining(Duration::from_secs(seconds))), expected);
     }
 }

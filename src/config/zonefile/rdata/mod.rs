@@ -28,6 +28,7 @@ pub use self::types::{parse_rtype, type_mnemonic};
 use crate::zonefile::lexer::{ZoneSyntaxError, ZoneToken};
 use crate::zonefile::rdata::fields::RdataCursor;
 use crate::zonefile::rdata::types::rdata_layout;
+use steerdns_core::base::text::encode_hex;
 use steerdns_core::dns::wire::rdata_rules::follows_type_rules;
 
 /// Formats uncompressed RDATA for a zone file. Uses the generic hexadecimal form (RFC 3597 §5) if the
@@ -36,10 +37,7 @@ pub fn format_wire_rdata(rtype: u16, wire: &[u8]) -> String {
     let mut parser = Parser::from_ref(wire);
     match ZoneRecordData::<_, ParsedName<_>>::parse_rdata(Rtype::from_int(rtype), &mut parser) {
         Ok(Some(data)) => data.display_zonefile(DisplayKind::Simple).to_string(),
-        _ => {
-            let digits: String = wire.iter().map(|byte| format!("{byte:02x}")).collect();
-            format!("\\# {} {digits}", wire.len())
-        }
+        _ => format!("\\# {} {}", wire.len(), encode_hex(wire)),
     }
 }
 

@@ -21,6 +21,7 @@ use super::rrset::{RrsetEntry, RrsetEntryKind};
 use super::rrset_write::{
     ChallengeLease, ChangeAuthor, RRSET_BYTES_MAX, RRSET_RECORDS_MAX, RrsetKey, RrsetWrite, RrsetWriter,
 };
+use crate::base::text::encode_hex;
 use crate::dns::wire::name::Name;
 use crate::dns::zone::record::rtype;
 
@@ -210,7 +211,7 @@ impl EncodedRrset {
                 None
             },
             ttl: write.ttl_secs,
-            data: write.rdatas.iter().map(|rdata| encode_hex(rdata)).collect(),
+            data: write.rdatas.iter().map(encode_hex).collect(),
             lease: write.lease.clone(),
             dot: None,
             version: None,
@@ -280,12 +281,6 @@ fn to_json_line(line: &impl Serialize) -> String {
 /// Returns whether `value` equals its type's default.
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
-}
-
-/// Encodes `bytes` as lowercase hex without separators.
-fn encode_hex(bytes: &[u8]) -> String {
-    let nibbles = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
-    nibbles.map(|nibble| char::from(b"0123456789abcdef"[usize::from(nibble)])).collect()
 }
 
 /// Decodes a hexadecimal string. Returns `None` if it is invalid.

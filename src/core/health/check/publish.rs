@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::kinds::SrtCheck;
+use crate::base::text::encode_hex;
 
 /// The default `interval` of a publishing check. It is long because each probe runs the media server's hooks.
 pub const PUBLISH_INTERVAL: Duration = Duration::from_secs(10);
@@ -38,7 +39,7 @@ impl StreamSuffix {
     /// query string, such as `probe-3fa9c1d27b-017?key=…`.
     pub fn stream_name(&self, publish: &str) -> String {
         let (name, query) = publish.split_at(publish.find('?').unwrap_or(publish.len()));
-        let target: String = self.target.iter().map(|byte| format!("{byte:02x}")).collect();
+        let target = encode_hex(self.target);
         format!("{name}-{target}-{:03}{query}", self.probe % STREAM_NAMES_PER_TARGET)
     }
 

@@ -4,6 +4,7 @@ use std::fmt;
 use std::net::IpAddr;
 
 use super::MAX_TEXT_CHARS;
+use crate::base::text::matches_glob_by;
 use crate::health::target::ProbeTarget;
 use crate::topology::cluster::{Cluster, HOST_SEPARATOR, Inventory, Node};
 
@@ -165,33 +166,9 @@ fn matches_node_name(pattern: &str, node: &Node) -> bool {
         || node.key.split_once(HOST_SEPARATOR).is_some_and(|(machine, _)| glob_match(pattern, machine))
 }
 
-/// Returns whether `pattern` matches `text`, ignoring ASCII case; `*` matches any characters. Each `*`
-/// matches as little as possible and only the last one backtracks, so the time is bounded by the product of
-/// both lengths.
+/// Returns whether `pattern` matches `text`, ignoring ASCII case; `*` matches any characters.
 fn glob_match(pattern: &str, text: &str) -> bool {
-    let (pattern, text) = (pattern.as_bytes(), text.as_bytes());
-    let (mut pattern_pos, mut text_pos) = (0, 0);
-    // The position of the last `*`, and how far into the text it has matched.
-    let mut star: Option<(usize, usize)> = None;
-    while text_pos < text.len() {
-        match pattern.get(pattern_pos) {
-            Some(b'*') => {
-                star = Some((pattern_pos, text_pos));
-                pattern_pos += 1;
-            }
-            Some(byte) if byte.eq_ignore_ascii_case(&text[text_pos]) => {
-                (pattern_pos, text_pos) = (pattern_pos + 1, text_pos + 1)
-            }
-            _ => match star {
-                Some((star_pos, matched_to)) => {
-                    star = Some((star_pos, matched_to + 1));
-                    (pattern_pos, text_pos) = (star_pos + 1, matched_to + 1);
-                }
-                None => return false,
-            },
-        }
-    }
-    pattern[pattern_pos..].iter().all(|byte| *byte == b'*')
+    matches_glob_by(pattern.as_bytes(), text.as_bytes(), |wanted, found| wanted.eq_ignore_ascii_case(&found))
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::condition::{AlertCondition, AlertKind};
-use super::expiry::format_coarse_duration;
+use crate::base::text::format_coarse_time_span;
 
 /// How far the clock may safely run ahead: signature inception is backdated by one day.
 const MAX_AHEAD_SECS: i64 = 86_400;
@@ -22,7 +22,7 @@ pub fn clock_skew_condition(
 ) -> Option<AlertCondition> {
     let Some(nodes_ahead_secs) = nodes_ahead_secs else {
         // The server may have run for minutes after it wrote the newest file.
-        let skew = format_coarse_duration(behind_state_dir + Duration::from_secs(1800));
+        let skew = format_coarse_time_span(behind_state_dir + Duration::from_secs(1800));
         let summary = format!(
             "the system clock is {skew} behind the timestamp of the newest file in the state directory"
         );
@@ -30,7 +30,7 @@ pub fn clock_skew_condition(
             .then(|| AlertCondition::server_wide(AlertKind::ClockOff, summary, now));
     };
     let (skew, direction) = (
-        format_coarse_duration(Duration::from_secs(nodes_ahead_secs.unsigned_abs())),
+        format_coarse_time_span(Duration::from_secs(nodes_ahead_secs.unsigned_abs())),
         if nodes_ahead_secs > 0 { "behind" } else { "ahead of" },
     );
     let is_harmless =
@@ -53,7 +53,7 @@ mod tests {
         let summary = |ahead_secs| {
             clock_skew_condition(Some(ahead_secs), Duration::ZERO, Duration::ZERO).unwrap().summary
         };
-        assert_eq!(summary(3600), "the system clock is 60 min behind the clocks of most nodes");
+        assert_eq!(summary(3600), "the system clock is 1 h behind the clocks of most nodes");
         assert_eq!(summary(2 * 86_400), "the system clock is 2 days behind the clocks of most nodes");
         let expected = "the system clock is 3 days ahead of the clocks of most nodes; validating resolvers \
                         may reject this nameserver's DNSSEC signatures";

@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::base::text::to_single_line;
+
 /// How urgent a condition is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -375,12 +377,8 @@ const MAX_SUMMARY_CHARS: usize = 300;
 /// Truncates `text` and replaces its control characters with spaces, which yields one short line. The text
 /// may come from the network.
 pub fn sanitize_line(text: &str) -> String {
-    let end = text.char_indices().nth(MAX_SUMMARY_CHARS).map_or(text.len(), |(offset, _)| offset);
-    let mut line = text[..end].replace(char::is_control, " ");
-    if end < text.len() {
-        line.push('…');
-    }
-    line
+    let ellipsis = if text.chars().nth(MAX_SUMMARY_CHARS).is_some() { "…" } else { "" };
+    to_single_line(text, MAX_SUMMARY_CHARS) + ellipsis
 }
 
 #[cfg(test)]

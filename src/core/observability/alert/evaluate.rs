@@ -19,6 +19,7 @@ use super::unprobeable::unprobeable_check_conditions;
 use super::viewer_impact::{ViewerImpact, ViewerImpactAnalyzer};
 use crate::authority::plan::{Plan, ServiceGroup};
 use crate::authority::snapshot::{Snapshot, TargetState};
+use crate::base::text::{format_and_more, format_and_others};
 use crate::health::probe_lag::LAG_ALERT_THRESHOLD;
 use crate::health::target::ProbeSpec;
 use crate::health::verdict::DRILL_LAYER;
@@ -246,8 +247,7 @@ fn config_error_condition(
     prefix: &str,
     ConfigErrorSummary { since, first_error, other_error_count }: &ConfigErrorSummary,
 ) -> AlertCondition {
-    let more =
-        if *other_error_count > 0 { format!(" (and {other_error_count} more)") } else { String::new() };
+    let more = format_and_more(*other_error_count);
     AlertCondition::server_wide(kind, sanitize_line(&format!("{prefix}: {first_error}{more}")), *since)
 }
 
@@ -438,8 +438,7 @@ fn all_down_condition(
     let name = service.trim_end_matches('.');
     let subject = match group.services.len() - 1 {
         0 => format!("service {name} is"),
-        1 => format!("{name} and 1 other service are"),
-        others => format!("{name} and {others} other services are"),
+        others => format!("{} are", format_and_others(name, others, "service")),
     };
     let keys: BTreeSet<_> = candidate_keys(snapshot, group).collect();
     let cause = most_common_cause(pools.iter().filter(|pool| keys.contains(&pool.key())));

@@ -7,6 +7,7 @@ use super::condition::{AlertCondition, AlertKey, AlertKind, AlertLabel, sanitize
 use super::evaluate::describe_clusters;
 use super::node_health::retain_used_clusters;
 use crate::authority::snapshot::{Snapshot, TargetState};
+use crate::base::text::format_coarse_time_span;
 use crate::health::certificate::CertificateExpiry;
 use crate::health::overrides::{EXPIRED_RETENTION, EXPIRY_NOTICE, RuntimeOverride};
 use crate::topology::cluster::ClusterId;
@@ -68,7 +69,7 @@ pub fn override_expiry_conditions(
         override_condition(
             live,
             AlertKind::OverrideExpiring,
-            &format!("expires in {}", format_coarse_duration(remaining)),
+            &format!("expires in {}", format_coarse_time_span(remaining)),
             since,
         )
     }));
@@ -97,7 +98,7 @@ fn certificate_conditions(
     let status = if remaining.is_zero() {
         "has expired".into()
     } else {
-        format!("expires in {}", format_coarse_duration(remaining))
+        format!("expires in {}", format_coarse_time_span(remaining))
     };
     let summary = sanitize_line(&format!(
         "the TLS certificate of node {} ({}) in cluster {} {status} (health check \"{}\")",
@@ -152,29 +153,4 @@ fn override_condition(
 /// Returns the time until an operator's override (such as a drain) expires, or zero if it has no expiry.
 fn time_remaining(live: &RuntimeOverride, now: Instant) -> Duration {
     live.until.map(|until| until.saturating_duration_since(now)).unwrap_or_default()
-}
-
-/// Formats a duration in whole days, hours or minutes. Minutes are rounded up.
-pub(super) fn format_coarse_duration(duration: Duration) -> String {
-    let seconds = duration.as_secs();
-    match seconds {
-        172_800.. => format!("{} days", seconds / 86_400),
-        7200.. => format!("{} hours", seconds / 3600),
-        _ => format!("{} min", duration.as_millis().div_ceil(60_000)),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn durations_are_formatted_in_natural_units() {
-        let formatted = [1, 60, 61, 7199, 7200, 172_799, 172_800, 1_209_599]
-            .map(Duration::from_secs)
-            .map(format_coarse_duration);
-        let expected = ["1 min", "1 min", "2 min", "120 min", "2 hours", "47 hours", "2 days", "13 days"]
-            .map(String::from);
-        assert_eq!(formatted, expected);
-    }
 }

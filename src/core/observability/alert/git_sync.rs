@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::condition::{AlertCondition, AlertKind, sanitize_line};
+use crate::base::text::format_and_more;
 
 /// The number of consecutive failed fetches that raises an alert.
 const FETCH_FAILURE_THRESHOLD: u32 = 3;
@@ -82,8 +83,7 @@ pub fn repository_conditions(state: &GitSyncState) -> Vec<AlertCondition> {
     let active_id = short_commit_id(active_commit);
     let rejected = state.rejected.as_ref().map(|rejected| {
         let RejectedCommit { id, since, first_error, other_error_count, .. } = rejected;
-        let more =
-            if *other_error_count > 0 { format!(" (and {other_error_count} more)") } else { String::new() };
+        let more = format_and_more(*other_error_count);
         let summary = format!(
             "commit {} was rejected (still running {active_id}): {first_error}{more}",
             short_commit_id(id)

@@ -9,6 +9,7 @@ use super::viewer_impact::ViewerImpactAnalyzer;
 use crate::authority::plan::ServiceGroup;
 use crate::authority::snapshot::Snapshot;
 use crate::authority::snapshot::name_groups::{NameGroup, first_name_and_remainder};
+use crate::base::text::format_and_others;
 use crate::dns::wire::name::Name;
 use crate::topology::cluster::IpFamily;
 
@@ -128,10 +129,5 @@ pub(super) fn format_names_subject<'g>(
 /// "app.example.com and 2 other names". Also returns the matching verb, "has" or "have".
 pub(super) fn format_name_and_others(first: &Name, others: usize) -> (String, &'static str) {
     let first = first.to_string();
-    let first = first.trim_end_matches('.');
-    match others {
-        0 => (first.into(), "has"),
-        1 => (format!("{first} and 1 other name"), "have"),
-        others => (format!("{first} and {others} other names"), "have"),
-    }
+    (format_and_others(first.trim_end_matches('.'), others, "name"), if others == 0 { "has" } else { "have" })
 }

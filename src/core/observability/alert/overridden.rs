@@ -7,6 +7,7 @@ use super::condition::{AlertCondition, AlertKey, AlertKind, AlertLabel, sanitize
 use super::viewer_impact::{ViewerImpact, ViewerImpactAnalyzer};
 use crate::authority::plan::ServiceGroup;
 use crate::authority::snapshot::Snapshot;
+use crate::base::text::format_and_others;
 use crate::health::overrides::EffectiveOverride;
 use crate::steering::service::ServiceId;
 use crate::topology::cluster::OverrideKind;
@@ -78,18 +79,12 @@ fn format_summary(snapshot: &Snapshot, key: &AlertKey, services: &BTreeSet<Servi
     let (target, verdict) = (label(AlertLabel::Target), label(AlertLabel::Verdict));
     let first = services.first().map(|id| snapshot.plan.services[id.0 as usize].owner.to_string());
     let first = first.unwrap_or_default();
-    let more = match services.len() {
-        0 | 1 => String::new(),
-        2 => " and 1 other service".into(),
-        count => format!(" and {} other services", count - 1),
-    };
     let effect = match verdict {
         "down" => "health checks are ignored",
         "drain" => "the drained nodes stay in rotation because no other nodes are available",
         _ => "failed nodes stay in rotation",
     };
-    let service = first.trim_end_matches('.');
-    sanitize_line(&format!(
-        "the `{verdict}` override for {target} covers all nodes of {service}{more}; {effect}"
-    ))
+    let services =
+        format_and_others(first.trim_end_matches('.'), services.len().saturating_sub(1), "service");
+    sanitize_line(&format!("the `{verdict}` override for {target} covers all nodes of {services}; {effect}"))
 }

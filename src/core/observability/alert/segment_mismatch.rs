@@ -8,6 +8,7 @@ use std::time::Duration;
 use super::condition::{AlertCondition, AlertKey, AlertKind, AlertLabel, sanitize_line};
 use crate::authority::plan::ServiceRoute;
 use crate::authority::snapshot::Snapshot;
+use crate::base::text::format_and_others;
 use crate::health::check::leaf_checks;
 use crate::health::segments::SegmentWindow;
 use crate::health::target::{ProbeTarget, TargetKey};
@@ -93,8 +94,7 @@ impl SegmentMismatches {
         let name = owner.trim_end_matches('.');
         let services = match other_services {
             0 => format!("service {name}"),
-            1 => format!("{name} and 1 other service"),
-            others => format!("{name} and {others} other services"),
+            others => format_and_others(name, others, "service"),
         };
         let remove = if service.spread_answers > 1 { "remove `spread_answers` and " } else { "" };
         let fix = format!("{remove}set `answers = 1` and `sticky = true`, or use a shared packager");

@@ -14,6 +14,7 @@ use super::period::WallTime;
 use super::report::{IncidentReport, NodeFailure};
 use crate::authority::impact::displaced::DisplacementReason;
 use crate::authority::impact::text::format_percent;
+use crate::base::text::{format_count, format_time_span, join_truncated};
 use crate::observability::alert::message::format_rfc3339;
 use crate::observability::alert::notification::AlertEvent;
 use crate::observability::shares::ClusterShareBasis;
@@ -44,7 +45,7 @@ pub fn build_report_document(report: &IncidentReport, utc_offset_secs: i64) -> R
             "This report is incomplete because the history recorded by {} has {}. See the last section for \
              details.",
             format_name_list(report.servers.iter().cloned().collect()),
-            pluralize(report.gaps.len(), "data gap")
+            format_count(report.gaps.len(), "data gap")
         )
     });
     ReportDocument {
@@ -271,7 +272,7 @@ impl ReportSectionBuilder<'_> {
             0 => rows.is_empty().then(|| empty_text.to_owned()),
             more => Some(format!(
                 "{} not shown. Select a shorter period, or use --format json for the full list.",
-                pluralize(more, "more row")
+                format_count(more, "more row")
             )),
         };
         let servers = self.has_multiple_servers().then_some("Nameservers");
@@ -338,12 +339,12 @@ fn format_interval_length(since: WallTime, until: WallTime, has_ended: bool) -> 
     )
 }
 
-/// Formats a duration for display: `2.5 s`, `3 min 20 s`, `26 h 5 min`.
+/// Formats a duration, with tenths of a second below one minute: `2.5 s`, `3 min 20 s`.
 fn format_duration_ms(ms: u64) -> String {
-    match ms / 1000 {
-        0..60 => format!("{:.1} s", ms as f64 / 1000.0),
-        seconds @ 60..3600 => format!("{} min {} s", seconds / 60, seconds % 60),
-        seconds => format!("{} h {} min", seconds / 3600, seconds / 60 % 60),
+    if ms < 60_000 {
+        format!("{:.1} s", ms as f64 / 1000.0)
+    } else {
+        format_time_span(Duration::from_millis(ms))
     }
 }
 
@@ -357,14 +358,7 @@ fn format_share(share: f64, basis: ClusterShareBasis) -> String {
     format!("{} of {}", format_percent(share), basis.label())
 }
 
-/// Formats a count with its noun: `1 node`, `2 nodes`.
-fn pluralize(count: usize, noun: &str) -> String {
-    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
-}
-
 /// Lists the first few names and counts the rest: `a, b, c, d and 36 more`.
 fn format_name_list(names: BTreeSet<String>) -> String {
-    let more = names.len().saturating_sub(MAX_NAMES_PER_CELL);
-    let first = names.into_iter().take(MAX_NAMES_PER_CELL).collect::<Vec<_>>().join(", ");
-    if more > 0 { format!("{first} and {more} more") } else { first }
+    join_truncated(names, MAX_NAMES_PER_CELL)
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::base::text::join_truncated;
 use crate::observability::alert::message::humanize_rfc3339;
 
 /// The maximum number of nodes or nameservers that a description names.
@@ -56,7 +57,10 @@ impl DrainProgress {
         parts.push(if !self.in_rotation.is_empty() {
             self.describe_rotation()
         } else if !self.pending_servers.is_empty() {
-            format!("waiting for the override to reach {}", format_names(&self.pending_servers))
+            format!(
+                "waiting for the override to reach {}",
+                join_truncated(&self.pending_servers, MAX_LISTED_NAMES)
+            )
         } else if self.caches_expire_in_s > 0 {
             let event = if self.content_steering {
                 "players that use content steering will switch to other nodes"
@@ -75,7 +79,7 @@ impl DrainProgress {
         if !self.uncounted.is_empty() {
             parts.push(format!(
                 "cannot read the number of clients connected to {}",
-                format_names(&self.uncounted)
+                join_truncated(&self.uncounted, MAX_LISTED_NAMES)
             ));
         } else if !self.safe_to_stop
             && !is_cached_by_browsers
@@ -96,11 +100,12 @@ impl DrainProgress {
     /// at least one.
     pub fn describe_rotation(&self) -> String {
         let verb = if self.in_rotation.len() == 1 { "is" } else { "are" };
-        let rotation = format!("{} {verb} still in rotation", format_names(&self.in_rotation));
+        let rotation =
+            format!("{} {verb} still in rotation", join_truncated(&self.in_rotation, MAX_LISTED_NAMES));
         if self.unpaired.is_empty() {
             return rotation;
         }
-        let unpaired = format_names(&self.unpaired);
+        let unpaired = join_truncated(&self.unpaired, MAX_LISTED_NAMES);
         format!("{rotation}; {UNPAIRED_ADDRESSES}, so also drain the other address of {unpaired}")
     }
 }
@@ -110,15 +115,6 @@ pub fn format_client_count(count: impl Into<u64>) -> String {
     match count.into() {
         1 => "1 client connected".to_owned(),
         count => format!("{count} clients connected"),
-    }
-}
-
-/// Joins the first few `names` with commas and counts the rest, as in "a, b, c and 5 more".
-fn format_names(names: &[impl AsRef<str>]) -> String {
-    let listed: Vec<&str> = names.iter().take(MAX_LISTED_NAMES).map(AsRef::as_ref).collect();
-    match names.len() - listed.len() {
-        0 => listed.join(", "),
-        more => format!("{} and {more} more", listed.join(", ")),
     }
 }
 

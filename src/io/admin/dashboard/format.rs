@@ -1,7 +1,11 @@
 //! Formats JSON values, numbers and times for display.
 
+use std::time::Duration;
+
 use maud::{Markup, html};
 use serde_json::Value;
+
+use steerdns_core::base::text::format_time_span;
 
 /// Returns the value of a JSON string, or an empty string for any other type.
 pub(super) fn json_str(value: &Value) -> &str {
@@ -31,14 +35,8 @@ pub(super) fn render_message(message: &str) -> Markup {
     }
 }
 
-/// Formats a duration: `42 s`, `4 min`, `3 h 12 min`, `12 days`.
 pub(super) fn format_duration(seconds: u64) -> String {
-    match seconds {
-        0..120 => format!("{seconds} s"),
-        120..7200 => format!("{} min", seconds / 60),
-        7200..172_800 => format!("{} h {} min", seconds / 3600, seconds / 60 % 60),
-        _ => format!("{} days", seconds / 86_400),
-    }
+    format_time_span(Duration::from_secs(seconds))
 }
 
 /// Formats a count with its noun: `1 answer`, `1,234 answers`.
@@ -96,9 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn formats_durations_counts_and_percentages() {
-        let formatted = [0, 119, 120, 7199, 7200, 172_800].map(format_duration);
-        assert_eq!(formatted, ["0 s", "119 s", "2 min", "119 min", "2 h 0 min", "2 days"]);
+    fn formats_counts_and_percentages() {
         assert_eq!(format_count(1_234_567, "answer", "answers"), "1,234,567 answers");
         assert_eq!([0.0, 0.0001, 0.051, 0.48].map(format_percent), ["0%", "<0.1%", "5.1%", "48%"]);
     }

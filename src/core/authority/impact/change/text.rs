@@ -10,6 +10,7 @@ use crate::authority::impact::text::{
     format_percentiles, format_share,
 };
 use crate::base::markdown::escape_sentence;
+use crate::base::text::format_and_others;
 
 /// Maximum number of records, services, clusters and zones to list. The rest are only counted. The JSON
 /// output has all of them.
@@ -200,12 +201,7 @@ impl ChangeReport {
 
 /// Formats names briefly: `play.live.example.com. and 2 other services`. `noun` is singular.
 pub(super) fn abbreviate_names(names: &[String], noun: &str) -> String {
-    match names {
-        [] => String::new(),
-        [only] => only.clone(),
-        [first, _] => format!("{first} and 1 other {noun}"),
-        [first, others @ ..] => format!("{first} and {} other {noun}s", others.len()),
-    }
+    names.first().map(|first| format_and_others(first, names.len() - 1, noun)).unwrap_or_default()
 }
 
 /// Formats a message that says what share of these services' clients no longer get a usable answer after a

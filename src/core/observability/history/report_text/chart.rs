@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{ReportSectionBuilder, pluralize};
+use super::{ReportSectionBuilder, format_count};
 use crate::observability::alert::notification::AlertEvent;
 use crate::observability::history::document::{
     ReportChart, ReportChartLane, ReportChartStep, ReportLaneKind,
@@ -116,14 +116,14 @@ impl ReportSectionBuilder<'_> {
         clusters.sort_by_key(|(_, failures)| failures[0].since);
         if clusters.len() > MAX_CLUSTER_LANES {
             let others = clusters.split_off(MAX_CLUSTER_LANES - 1);
-            let name = pluralize(others.len(), "other cluster");
+            let name = format_count(others.len(), "other cluster");
             clusters.push((name, others.into_iter().flat_map(|(_, failures)| failures).collect()));
         }
         let lanes = clusters.into_iter().map(|(name, failures)| {
             let nodes: BTreeSet<_> =
                 failures.iter().map(|failure| (&failure.cluster, &failure.node)).collect();
             let spans = failures.iter().map(|failure| (failure.since, failure.until));
-            let label = format!("{name}: {} down", pluralize(nodes.len(), "node"));
+            let label = format!("{name}: {} down", format_count(nodes.len(), "node"));
             range.build_lane(label, ReportLaneKind::Failures, spans)
         });
         lanes.collect()

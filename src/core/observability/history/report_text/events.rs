@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use super::{ReportSectionBuilder, format_duration_ms, pluralize};
+use super::{ReportSectionBuilder, format_count, format_duration_ms};
 use crate::observability::history::document::ReportSection;
 use crate::observability::history::report::{MergedEntry, ReportEvent};
 
@@ -65,7 +65,7 @@ fn describe_events(group: &[&MergedEntry<ReportEvent>]) -> String {
         }
     }
     let parts = totals.into_iter().map(|(change, by_server)| {
-        format!("{} {change}", pluralize(by_server.into_values().max().unwrap_or(0), "node"))
+        format!("{} {change}", format_count(by_server.into_values().max().unwrap_or(0), "node"))
     });
     let duration = format_duration_ms(last.at.0.saturating_sub(first.at.0));
     format!("{subject}: {} within {duration}", parts.collect::<Vec<_>>().join(", "))

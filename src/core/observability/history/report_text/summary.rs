@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use super::{
-    ReportSectionBuilder, describe_shift_cause, format_interval_length, format_name_list, format_secs,
-    format_share, pluralize,
+    ReportSectionBuilder, describe_shift_cause, format_count, format_interval_length, format_name_list,
+    format_secs, format_share,
 };
 use crate::authority::impact::text::format_percent;
 use crate::observability::history::report::NodeFailure;
@@ -28,8 +28,8 @@ impl ReportSectionBuilder<'_> {
         match (self.report.failures.first(), self.report.moves.first()) {
             (Some(first), _) => format!(
                 "{} in {} {} down ({}). The first failure was in {} ({}).",
-                pluralize(summary.nodes, "node"),
-                pluralize(summary.clusters.len(), "cluster"),
+                format_count(summary.nodes, "node"),
+                format_count(summary.clusters.len(), "cluster"),
                 if summary.nodes == 1 { "was" } else { "were" },
                 format_name_list(summary.clusters.clone()),
                 first.cluster,
@@ -84,8 +84,10 @@ impl ReportSectionBuilder<'_> {
         });
         let sentences = [
             removal,
-            (late > 0).then(|| format!("The detection target was missed for {}.", pluralize(late, "node"))),
-            (stayed > 0).then(|| format!("{} remained in rotation while down.", pluralize(stayed, "node"))),
+            (late > 0)
+                .then(|| format!("The detection target was missed for {}.", format_count(late, "node"))),
+            (stayed > 0)
+                .then(|| format!("{} remained in rotation while down.", format_count(stayed, "node"))),
         ];
         let sentences: Vec<String> = sentences.into_iter().flatten().collect();
         match (sentences.is_empty(), self.report.failures.is_empty()) {
