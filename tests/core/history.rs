@@ -416,6 +416,66 @@ fn events_from_servers_with_skewed_clocks_are_merged() {
 }
 
 #[test]
+fn each_alert_has_one_row_with_its_notifications_and_its_end() {
+    let alert = |name: &str, event: &str, summary: &str| json!({ "kind": "alert", "alert": name, "event": event, "summary": summary });
+    let notify = |receiver: &str, outcome: &str, alert: &Value| {
+        let mut entry = alert.clone();
+        (entry["kind"], entry["receiver"]) = (json!("notification"), json!(receiver));
+        (entry["outcome"], entry["why"], entry["since_ms"]) = (json!(outcome), json!("404"), json!(START_MS));
+        entry
+    };
+    let down = "cluster sin is down for IPv4: 0/2 nodes healthy";
+    let fired = alert("ClusterDown", "fired", down);
+    let resolved = alert("ClusterDown", "resolved", &format!("resolved: {down}; sin had 40.0% of queries"));
+    let entries = [
+        (0, event_json("start")),
+        (2, fired.clone()),
+        (3, notify("chat", "delivered", &fired)),
+        (3, notify("pager", "refused", &fired)),
+        (4, alert("NodeDown", "fired", "fra: 2 of 3 nodes down")),
+        (5, alert("ClusterDown", "repeated", down)),
+        (6, resolved.clone()),
+        (7, notify("chat", "delivered", &resolved)),
+        (8, alert("NodeDown", "resolved", "resolved: fra: 1 node recovered, 1 of 3 still down")),
+        (9, alert("NodeDown", "resolved", "resolved: fra: 1 node recovered")),
+        (10, fired),
+    ];
+    let report = IncidentReport::from_logs(&[server_log("ns1", &entries)], &[], period(0, 10));
+    let document = build_report_document(&report, 0);
+    let [section] = &document.sections[..] else { panic!("{document:#?}") };
+    let rows: Vec<String> = section.rows.iter().map(|row| row.cells.join(" | ")).collect();
+    let expected = [
+        format!(
+            "08:00:02 | ClusterDown | {down} | 08:00:06 | delivered to chat after 3.0 s; pager: rejected (404)"
+        ),
+        "08:00:04 | NodeDown | fra: 2 of 3 nodes down | 08:00:09 | -".into(),
+        "08:00:08 | NodeDown | resolved: fra: 1 node recovered, 1 of 3 still down | 08:00:08 | -".into(),
+        format!("08:00:10 | ClusterDown | {down} | - | -"),
+    ];
+    assert_eq!(rows, expected);
+    assert_eq!(document.remarks, ["No changes were made.", "No other events were recorded."]);
+}
+
+#[test]
+fn alert_of_a_fleet_has_one_row_that_names_the_servers_on_which_it_still_fires() {
+    let alert = |event: &str, summary: &str| json!({ "kind": "alert", "alert": "ClusterDown", "event": event, "summary": summary });
+    let ns1 =
+        [(1, alert("fired", "sin is down; it had 40%")), (5, alert("resolved", "resolved: sin is down"))];
+    let logs = [server_log("ns1", &ns1), server_log("ns2", &[(2, alert("fired", "sin is down; it had 9%"))])];
+    let markdown =
+        build_report_document(&IncidentReport::from_logs(&logs, &[], period(0, 5)), 0).to_markdown();
+    assert_eq!(markdown.matches("ClusterDown").count(), 1, "{markdown}");
+    assert!(markdown.contains("| 08:00:05 (not on ns2) | - | ns1, ns2 |"), "{markdown}");
+}
+
+#[test]
+fn summary_does_not_call_a_cluster_down_if_its_clients_stayed() {
+    let log = server_log("ns1", &[(12, outage_json(10, 2, None))]);
+    let document = build_report_document(&IncidentReport::from_logs(&[log], &[], period(0, 12)), 0);
+    assert!(document.summary[0].1.starts_with("1 node in cluster sin was down"), "{document:#?}");
+}
+
+#[test]
 fn text_from_nodes_and_operators_is_escaped() {
     let hostile = "<script>x</script> | [a](b) \u{1b}[2J\n# c";
     let log = server_log("ns1", &[(1, json!({ "kind": "event", "of": "drill", "what": hostile }))]);
@@ -523,7 +583,7 @@ fn report_has_five_summary_lines_one_chart_and_one_row_for_brief_moves() {
     let lines: Vec<String> =
         document.summary.iter().map(|(label, text)| format!("{label}: {text}")).collect();
     let expected = [
-        "Failure: 1 node in 1 cluster was down (sin).",
+        "Failure: The whole cluster sin (IPv4) was down: 1 node failed",
         "Time: 2027-01-15 08:00:10 to 08:03:12 UTC (3 min 2 s).",
         "Time to detect: Failed nodes were marked down within 2.0 s",
         "Time to fail over: Removal from rotation took up to 2.0 s",

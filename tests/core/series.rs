@@ -290,8 +290,8 @@ fn failed_cluster_reports_its_earlier_share_and_where_its_queries_went() {
     assert_eq!(server.shares.failovers["sin"].to_of, AddressSpace, "only 40 queries have moved");
     server.run(70, TRAFFIC);
     let summary = server.alert_summary();
-    let expected = "; sin had 40.0% of queries, and its queries now go to fra (75%), sea (25%)";
-    assert!(summary.ends_with(expected), "{summary}");
+    let expected = "); sin had 40.0% of queries, which now go to fra (75%), sea (25%)";
+    assert!(summary.ends_with(expected) && !summary.contains("failed over"), "{summary}");
     assert_eq!(server.shares.current["fra"], ClusterShare { fraction: 0.9, of: Queries });
     server.restart_after(Duration::from_secs(5));
     server.run(3, TRAFFIC);

@@ -78,7 +78,7 @@ async function main() {
     await page.close();
 
     const { page: phone } = await openPage(browser, address, { viewport: { width: 390, height: 844 }, colorScheme: "dark" });
-    for (const range of ["hour", "day", "week"]) {
+    for (const range of ["15m", "hour", "day", "week"]) {
       await phone.goto(`${address}/?range=${range}`);
       assert.deepEqual(await phone.evaluate(findUnreadableLabels), [], range);
       await screenshot(phone, `graphs-phone-${range}`);

@@ -56,9 +56,12 @@ fn events_timelines_and_marks_survive_a_restart() {
     let (failed, drained) = (node_timeline(&server, "sin-1"), node_timeline(&server, "sin-2"));
     assert!(failed.starts_with("down from ") && !drained.contains("down from "), "{failed}\n{drained}");
     assert!(drained.contains("graph-override") && !failed.contains("graph-override"), "{failed}\n{drained}");
-    for range in ["hour", "day", "week"] {
+    for (range, period, steps) in
+        [("15m", "15 minutes", 90), ("hour", "hour", 360), ("day", "day", 288), ("week", "week", 336)]
+    {
         let page = server.admin_get(&format!("/?range={range}"));
-        assert!(page.contains(&format!("Last {range} ")), "{page}");
+        assert!(page.contains(&format!("Last {period} ")), "{page}");
+        assert!(page.contains(&format!("viewBox=\"0 0 {steps} 16\"")), "the timelines cover {range}: {page}");
         for mark in ["reload", "override", "start"] {
             assert!(page.contains(&format!("graph-mark graph-{mark}")), "no {mark} in the last {range}");
         }

@@ -36,9 +36,9 @@ const MAX_INPUT_BYTES: u64 = 16 * MAX_HISTORY_BYTES;
 
 /// Generate an incident report for a period within the last 7 days.
 ///
-/// The report starts with a five-line summary, followed by node failures, rerouted traffic, avoidable
-/// rerouting, changes, alerts and notifications. A running server is not required. If the server is running
-/// and is a member of a fleet, the report also includes the other members' histories.
+/// The report starts with a five-line summary, followed by node failures, rerouted traffic, alerts with
+/// their notifications, and changes. A running server is not required. If the server is running and is a
+/// member of a fleet, the report also includes the other members' histories.
 #[derive(Debug, clap::Args)]
 pub(crate) struct ReportArgs {
     /// Start of the period: `03:00` (UTC), `03:00+07:00`, `2027-01-10 03:00`, or `2h` for two hours ago

@@ -60,6 +60,29 @@ fn clusters_with_problems_come_first_and_filters_combine() {
 }
 
 #[test]
+fn totals_count_degraded_clusters_as_in_rotation_and_use_the_labels_of_the_table() {
+    let mut status = outage();
+    status["clusters"][0]["targets"][0]["override"] = json!({ "verdict": "drain", "why": "disk" });
+    let page = render(&status, "");
+    let tile = text_between(&page, "Clusters in rotation", "</div>");
+    assert!(tile.contains("<b>2</b> of 3"), "{tile}");
+    for (cluster, label) in [("ams", "partially out of rotation"), ("fra", "partially down"), ("sin", "down")]
+    {
+        assert!(tile.contains(&format!(">1 {label}</a>")), "{tile}");
+        assert!(row(&page, &format!("cluster-{cluster}")).contains(&format!("</svg>{label}</span>")));
+    }
+}
+
+#[test]
+fn tables_come_before_the_graphs() {
+    for (query, table) in [("", "clusters"), ("cluster=fra", "nodes")] {
+        let page = render(&outage(), query);
+        let position = |id: &str| page.find(&format!("<section id=\"{id}\"")).unwrap();
+        assert!(position(table) < position("graphs"), "{query}");
+    }
+}
+
+#[test]
 fn nodes_are_listed_only_in_the_detail_view() {
     assert!(listed(&render(&outage(), ""), "node").is_empty());
     assert_eq!(listed(&render(&outage(), "cluster=fra"), "node"), ["fra-2", "fra-1"]);

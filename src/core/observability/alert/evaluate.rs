@@ -15,6 +15,7 @@ use super::names::{format_name_and_others, incomplete_ipv6_conditions, names_dow
 use super::node_health::{PoolEvaluation, PoolMember, retain_used_clusters};
 use super::overloaded::overload_conditions;
 use super::overridden::all_overridden_conditions;
+use super::traffic_share::{FAILED_OVER_TO, FAILS_OVER_WHERE_POSSIBLE, SERVED_BY_OTHERS};
 use super::unprobeable::unprobeable_check_conditions;
 use super::viewer_impact::{ViewerImpact, ViewerImpactAnalyzer};
 use crate::authority::plan::{Plan, ServiceGroup};
@@ -385,15 +386,15 @@ fn failover_note(
         String::new()
     } else if pool.status != PoolStatus::Down {
         // The remaining nodes keep serving the clients that have no better cluster.
-        "; traffic fails over where possible".into()
+        FAILS_OVER_WHERE_POSSIBLE.into()
     } else if analyzer.cluster_down_impact(&pool.cluster.key) <= ViewerImpact::MaybeDownNodes {
         let targets = analyzer.failover_targets().ranked(pool.id, &group_indices);
         let keys: Vec<&str> = targets.iter().map(|id| &*snapshot.plan.inventory.cluster(*id).key).collect();
         match keys.len() {
-            0 => "; other clusters are serving all traffic".into(),
-            1..=MAX_NAMED_CLUSTERS => format!("; traffic has failed over to {}", keys.join(", ")),
+            0 => SERVED_BY_OTHERS.into(),
+            1..=MAX_NAMED_CLUSTERS => format!("{FAILED_OVER_TO}{}", keys.join(", ")),
             _ => format!(
-                "; traffic has failed over to several clusters, including {}",
+                "{FAILED_OVER_TO}several clusters, including {}",
                 keys[..MAX_NAMED_CLUSTERS].join(", ")
             ),
         }

@@ -40,7 +40,7 @@ pub const RAW_JSON_PLACEHOLDERS: [(&str, &str); 3] = [("alerts", "[\"\"]"), ("co
 pub const WEBHOOK_BODY: &str = r#"{"version": 1, "status": "{{status}}", "event": "{{event}}", "key": "{{key}}", "alert": "{{alert}}", "severity": "{{severity}}", "summary": "{{summary}}", "scope": "{{scope}}", "server": "{{server}}", "since": "{{since}}", "runbook": "{{runbook}}", "count": {{count}}, "firing": {{firing}}, "alerts": {{alerts}}}"#;
 /// The body for Slack, and for Mattermost, which shows `text` and ignores blocks. Text from a failed node
 /// cannot mention a whole channel.
-pub const SLACK_BODY: &str = r#"{"text": "steerdns {{server}}: {{severity}}: {{chat}}", "blocks": [{"type": "section", "text": {"type": "plain_text", "text": "{{severity}}: {{summary}}"}}, {"type": "context", "elements": [{"type": "plain_text", "text": "{{details}}"}, {"type": "mrkdwn", "text": "Runbook: {{runbook}}"}]}]}"#;
+pub const SLACK_BODY: &str = r#"{"text": "steerdns {{server}}: {{severity}}: {{chat}}", "blocks": [{"type": "section", "text": {"type": "plain_text", "text": "{{severity}}: {{chat}}"}}, {"type": "context", "elements": [{"type": "plain_text", "text": "Since {{since}}"}, {"type": "mrkdwn", "text": "Runbook: {{runbook}}"}]}]}"#;
 /// The body for PagerDuty (Events API v2). Each group is one incident, which resolves with its last alert.
 pub const PAGERDUTY_BODY: &str = r#"{"routing_key": "{{token}}", "event_action": "{{action}}", "dedup_key": "{{key}}", "client": "steerdns", "payload": {"summary": "{{summary}}", "source": "{{server}}", "severity": "{{severity}}", "timestamp": "{{since}}", "class": "{{alert}}", "group": "{{scope}}", "custom_details": {"details": "{{details}}", "runbook": "{{runbook}}"}}}"#;
 
@@ -228,10 +228,15 @@ pub fn format_email(
     let reminder =
         if notification.event == AlertEvent::Repeated { "Reminder: still firing.\n\n" } else { "" };
     let name = notification.kind.name();
+    let details = match &notification.alerts[..] {
+        [only] if notification.summary.contains(&only.summary) => {
+            format!("Since {}", format_rfc3339(only.since))
+        }
+        _ => format_details(notification),
+    };
     let text = format!(
-        "{}\n\n{reminder}{}\n\nAlert: {name}\nFiring in this group: {}\nReported by: {server}\nRunbook: {}\n",
+        "{}\n\n{reminder}{details}\n\nAlert: {name}\nFiring in this group: {}\nReported by: {server}\nRunbook: {}\n",
         notification.summary,
-        format_details(notification),
         notification.firing,
         runbook.link_for(notification.kind)
     );
@@ -420,6 +425,17 @@ mod tests {
         assert_eq!(render_body(SLACK_BODY, &input)["text"], text);
         let several = render_body(SLACK_BODY, &sample_notification("sin: 2 of 8 nodes are down", 2, 2));
         assert_eq!(several["text"].as_str().unwrap().lines().count(), 3);
+    }
+
+    #[test]
+    fn slack_blocks_and_email_state_a_single_alert_once() {
+        let input = sample_notification("sin-1 is down", 1, 1);
+        for text in
+            [render_body(SLACK_BODY, &input)["blocks"].to_string(), format_email(&input, ns1_context()).1]
+        {
+            assert_eq!(text.matches("sin-1 is down").count(), 1, "{text}");
+            assert!(text.contains("Since 2026-11-18T11:06:40.000Z"), "{text}");
+        }
     }
 
     #[test]

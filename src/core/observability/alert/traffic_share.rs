@@ -4,6 +4,11 @@ use super::condition::{AlertCondition, AlertKind, sanitize_line};
 use crate::authority::snapshot::Snapshot;
 use crate::observability::shares::{ClusterShareBasis, ClusterShares, is_out_of_rotation};
 
+// The starts of the clauses that predict where a cluster's traffic goes. A measurement replaces them.
+pub(super) const FAILED_OVER_TO: &str = "; traffic has failed over to ";
+pub(super) const FAILS_OVER_WHERE_POSSIBLE: &str = "; traffic fails over where possible";
+pub(super) const SERVED_BY_OTHERS: &str = "; other clusters are serving all traffic";
+
 /// Adds traffic figures to the summary of each of the alert `conditions` about a cluster that is out of
 /// rotation in `snapshot`: the share of traffic that the cluster had, from `shares`, and which clusters get
 /// its queries now, once that is measured. Skips a cluster that still serves one address family or some
@@ -12,25 +17,41 @@ pub fn add_traffic_shares(conditions: &mut [AlertCondition], snapshot: &Snapshot
     for condition in conditions {
         let is_outage = matches!(condition.identity.kind, AlertKind::ClusterDown | AlertKind::ClusterShort);
         let place = condition.place.as_ref().filter(|_| is_outage);
-        if let Some(note) = place.and_then(|place| describe_traffic(&place.cluster, snapshot, shares)) {
-            condition.summary += &sanitize_line(&note);
+        if let Some(place) = place {
+            add_traffic(&mut condition.summary, &place.cluster, snapshot, shares);
         }
     }
 }
 
-/// Returns the end of an alert summary that says how much traffic `cluster` had according to `shares`, such
-/// as `; sin had 46.0% of queries`. Returns `None` if the cluster is in rotation in `snapshot`, or if its
+/// Appends a clause such as `; sin had 46.0% of queries` to `summary`, unless the cluster is in rotation or its
 /// share is not known yet.
-fn describe_traffic(cluster: &str, snapshot: &Snapshot, shares: &ClusterShares) -> Option<String> {
-    let id = snapshot.plan.inventory.find_id(cluster)?;
-    if !is_out_of_rotation(snapshot.pools.get(usize::from(id.0))?) {
-        return None;
-    }
+fn add_traffic(summary: &mut String, cluster: &str, snapshot: &Snapshot, shares: &ClusterShares) {
+    let pools = snapshot.plan.inventory.find_id(cluster).and_then(|id| snapshot.pools.get(usize::from(id.0)));
     let failover = shares.failovers.get(cluster);
     // If the shares do not list the outage yet, they are from just before it.
-    let before = failover.map(|failover| &failover.before).or(shares.current.get(cluster))?;
-    let measured =
-        failover.filter(|failover| failover.to_of == ClusterShareBasis::Queries && !failover.to.is_empty());
-    let destinations = measured.map(|failover| format!(", and {}", failover.describe_destinations()));
-    Some(format!("; {cluster} had {before}{}", destinations.unwrap_or_default()))
+    let before = failover.map(|failover| &failover.before).or(shares.current.get(cluster));
+    let Some(before) = before.filter(|_| pools.is_some_and(|pools| is_out_of_rotation(pools))) else {
+        return;
+    };
+    let mut note = format!("; {cluster} had {before}");
+    if let Some(failover) = failover
+        && failover.to_of == ClusterShareBasis::Queries
+        && !failover.to.is_empty()
+    {
+        remove_prediction(summary);
+        note += &match before.of {
+            ClusterShareBasis::Queries => format!(", which now go to {}", failover.list_destinations()),
+            ClusterShareBasis::AddressSpace => format!(", and {}", failover.describe_destinations()),
+        };
+    }
+    *summary += &sanitize_line(&note);
+}
+
+fn remove_prediction(summary: &mut String) {
+    let starts =
+        [FAILED_OVER_TO, FAILS_OVER_WHERE_POSSIBLE, SERVED_BY_OTHERS].map(|lead| summary.rfind(lead));
+    if let Some(start) = starts.into_iter().flatten().max() {
+        let end = summary[start + 1..].find(';').map_or(summary.len(), |offset| start + 1 + offset);
+        summary.replace_range(start..end, "");
+    }
 }

@@ -13,6 +13,8 @@ pub struct ReportDocument {
     pub findings: Vec<String>,
     /// The lines of the summary, each a label and a few sentences.
     pub summary: Vec<(&'static str, String)>,
+    /// Sentences below the summary that say what did not happen, in place of empty sections.
+    pub remarks: Vec<String>,
     /// The timeline chart, or `None` if there was no incident. Markdown has its figures in a table instead.
     pub chart: Option<ReportChart>,
     /// The sections, in order.
@@ -103,6 +105,9 @@ impl ReportDocument {
         }
         for (label, text) in &self.summary {
             let _ = writeln!(out, "- **{label}:** {}", escape_markup(text));
+        }
+        if !self.remarks.is_empty() {
+            let _ = writeln!(out, "\n{}", escape_markup(&self.remarks.join(" ")));
         }
         for section in &self.sections {
             let _ = writeln!(out, "\n## {}", escape_markup(&section.title));

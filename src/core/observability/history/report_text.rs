@@ -1,5 +1,6 @@
 //! Turns an [`IncidentReport`] into the summary, chart and tables of a postmortem document.
 
+mod alerts;
 mod chart;
 mod events;
 mod shifts;
@@ -9,14 +10,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::document::{ReportDocument, ReportRow, ReportSection};
-use super::entry::{DeliveryOutcome, TrafficShiftKey, format_actor};
+use super::entry::{TrafficShiftKey, format_actor};
 use super::period::WallTime;
 use super::report::{IncidentReport, NodeFailure};
 use crate::authority::impact::displaced::DisplacementReason;
 use crate::authority::impact::text::format_percent;
 use crate::base::text::{format_count, format_time_span, join_truncated};
 use crate::observability::alert::message::format_rfc3339;
-use crate::observability::alert::notification::AlertEvent;
 use crate::observability::shares::ClusterShareBasis;
 
 /// The maximum number of rows in a table. Nobody reads more in a meeting, and the JSON output has them all.
@@ -29,16 +29,13 @@ const FAILURE_MERGE_WINDOW_MS: u64 = 5000;
 /// Builds the human-readable document for a report. Times are shown `utc_offset_secs` ahead of UTC.
 pub fn build_report_document(report: &IncidentReport, utc_offset_secs: i64) -> ReportDocument {
     let builder = ReportSectionBuilder { report, utc_offset_secs };
-    let details = [
-        builder.failures_section(),
-        builder.traffic_shifts_section(),
-        builder.avoidable_shifts_section(),
-        builder.changes_section(),
-        builder.alerts_section(),
-        builder.notifications_section(),
-        builder.events_section(),
-        builder.gaps_section(),
-    ];
+    let activity = [builder.alerts_section(), builder.changes_section(), builder.events_section()];
+    // One paragraph replaces the empty sections. The summary covers those that are not in `activity`.
+    let empty = activity.iter().filter(|section| section.rows.is_empty());
+    let remarks = empty.flat_map(|section| section.remarks.clone()).collect();
+    let incident =
+        [builder.failures_section(), builder.traffic_shifts_section(), builder.traffic_timeline_section()];
+    let sections = incident.into_iter().chain(activity).chain([builder.gaps_section()]);
     // The summary is valid only outside the gaps.
     let warning = (!report.gaps.is_empty()).then(|| {
         format!(
@@ -58,7 +55,8 @@ pub fn build_report_document(report: &IncidentReport, utc_offset_secs: i64) -> R
         findings: warning.into_iter().collect(),
         summary: builder.summary_lines(),
         chart: builder.build_chart(),
-        sections: builder.traffic_timeline_section().into_iter().chain(details).collect(),
+        remarks,
+        sections: sections.filter(|section| !section.rows.is_empty()).collect(),
     }
 }
 
@@ -140,11 +138,10 @@ impl ReportSectionBuilder<'_> {
             )
         });
         let columns = ["Cluster", "Nodes", "Cause", "Time to removal", "Detection target", "Downtime"];
-        let mut section =
-            self.build_section("Node failures", &columns, rows.collect(), "No nodes were down.");
+        let mut section = self.build_section("Node failures", &columns, rows.collect(), "");
         let note = "Time to removal is measured from the first failed probe to the node's removal from rotation. \
      Values in parentheses are measured from the last successful probe instead.";
-        section.remarks.extend((!groups.is_empty()).then(|| note.into()));
+        section.remarks.push(note.into());
         section
     }
 
@@ -170,51 +167,6 @@ impl ReportSectionBuilder<'_> {
         )
     }
 
-    /// Builds the incident report's table of alerts that fired or resolved.
-    fn alerts_section(&self) -> ReportSection {
-        let rows = self.report.alerts.iter().map(|entry| {
-            self.build_row(
-                entry.at,
-                vec![entry.content.alert.clone(), entry.content.summary.clone()],
-                &entry.servers,
-                false,
-            )
-        });
-        self.build_section("Alerts", &["Alert", "Summary"], rows.collect(), "No alerts fired or resolved.")
-    }
-
-    /// Builds the incident report's table of alert notifications, which says whether each was delivered.
-    fn notifications_section(&self) -> ReportSection {
-        let rows = self.report.notifications.iter().map(|entry| {
-            let (notification, reason) = (&entry.content, entry.content.why.as_deref().unwrap_or_default());
-            let outcome = match (notification.outcome, notification.about.event) {
-                (DeliveryOutcome::Delivered, AlertEvent::Fired) => {
-                    format!(
-                        "delivered {} after the problem started",
-                        format_duration_ms(entry.at.0.saturating_sub(notification.began.0))
-                    )
-                }
-                (DeliveryOutcome::Delivered, _) => "delivered".into(),
-                (DeliveryOutcome::Failed, _) => format!("failed (retry scheduled): {reason}"),
-                (DeliveryOutcome::Refused, _) => format!("rejected: {reason}"),
-                (DeliveryOutcome::Dropped, _) => "dropped: the notification queue was full".into(),
-            };
-            let cells = vec![notification.receiver.clone(), outcome, notification.about.summary.clone()];
-            self.build_row(
-                entry.at,
-                cells,
-                &entry.servers,
-                notification.outcome != DeliveryOutcome::Delivered,
-            )
-        });
-        self.build_section(
-            "Notifications",
-            &["Receiver", "Result", "Summary"],
-            rows.collect(),
-            "No notifications were sent.",
-        )
-    }
-
     /// Builds the incident report's table of periods for which a server's history log is missing or
     /// incomplete.
     fn gaps_section(&self) -> ReportSection {
@@ -222,9 +174,7 @@ impl ReportSectionBuilder<'_> {
             let cells = vec![format_duration_ms(gap.until.0 - gap.since.0), gap.why.clone()];
             self.build_row(gap.since, cells, [&gap.server], true)
         });
-        let servers = format_name_list(self.report.servers.iter().cloned().collect());
-        let empty_text = format!("The history recorded by {servers} has no gaps.");
-        self.build_section("Data gaps", &["Duration", "Reason"], rows.collect(), &empty_text)
+        self.build_section("Data gaps", &["Duration", "Reason"], rows.collect(), "")
     }
 
     /// Returns whether the report involves several servers, in which case each row must name the servers that
@@ -252,7 +202,7 @@ impl ReportSectionBuilder<'_> {
     }
 
     /// Builds a table of the incident report with at most [`MAX_TABLE_ROWS`] rows. If there are more, rows
-    /// marked as severe are kept in preference to others. `empty_text` replaces an empty table.
+    /// marked as severe are kept in preference to others. `empty_text` is the remark of an empty table.
     fn build_section(
         &self,
         title: &str,

@@ -117,6 +117,22 @@ impl SeriesView {
         }
         view
     }
+
+    /// Drops all but the last `steps` steps.
+    pub fn keep_last(&mut self, steps: usize) {
+        let excess = self.answers_per_s.len().saturating_sub(steps);
+        self.start_unix_s += excess as i64 * self.step_s as i64;
+        let mut rates = vec![&mut self.answers_per_s, &mut self.probe_ms];
+        let mut counts = vec![&mut self.healthy_nodes, &mut self.nodes];
+        rates.extend(self.responses.iter_mut().map(|series| &mut series.per_s));
+        for cluster in &mut self.clusters {
+            cluster.state.drain(..excess);
+            rates.extend([&mut cluster.answers_per_s, &mut cluster.probe_ms]);
+            counts.extend([&mut cluster.healthy_nodes, &mut cluster.nodes]);
+        }
+        rates.into_iter().for_each(|values| drop(values.drain(..excess)));
+        counts.into_iter().for_each(|values| drop(values.drain(..excess)));
+    }
 }
 
 impl ClusterSeries {

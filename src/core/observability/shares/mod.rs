@@ -82,19 +82,24 @@ impl ClusterFailover {
     /// Returns a clause that says which clusters took over from the one that is out of rotation, such as
     /// `its queries now go to fra (80%), ams (20%)`.
     pub fn describe_destinations(&self) -> String {
+        match self.to_of {
+            _ if self.to.is_empty() => "no other cluster has taken over".into(),
+            ClusterShareBasis::Queries => format!("its queries now go to {}", self.list_destinations()),
+            ClusterShareBasis::AddressSpace => {
+                format!("its address space is now served by {}", self.list_destinations())
+            }
+        }
+    }
+
+    /// Lists the largest destinations: `fra (80%), ams (20%)`.
+    pub(crate) fn list_destinations(&self) -> String {
         let describe = |FailoverDestination { cluster, fraction }: &FailoverDestination| {
             // Whole percentages keep an alert's text from changing with every query.
             let percent = (fraction * 100.0).round();
             if percent < 1.0 { format!("{cluster} (<1%)") } else { format!("{cluster} ({percent}%)") }
         };
         let named: Vec<String> = self.to.iter().take(MAX_NAMED_DESTINATIONS).map(describe).collect();
-        let (named, others) =
-            (named.join(", "), if self.to.len() > MAX_NAMED_DESTINATIONS { " and others" } else { "" });
-        match self.to_of {
-            _ if self.to.is_empty() => "no other cluster has taken over".into(),
-            ClusterShareBasis::Queries => format!("its queries now go to {named}{others}"),
-            ClusterShareBasis::AddressSpace => format!("its address space is now served by {named}{others}"),
-        }
+        named.join(", ") + if self.to.len() > MAX_NAMED_DESTINATIONS { " and others" } else { "" }
     }
 }
 

@@ -1,4 +1,4 @@
-//! Renders the detail view of one cluster: its state, traffic, problems, graphs, nodes, events and overrides.
+//! Renders the detail view of one cluster: its state, traffic, problems, nodes, graphs, events and overrides.
 
 use maud::{Markup, html};
 
@@ -31,8 +31,8 @@ pub(super) fn render_cluster_detail(data: &DashboardData, name: &str) -> Markup 
                 (render_facts(data, cluster))
                 (problems::render_problem_list(data, Some(cluster)))
             }
-            (graphs::render_graphs(data, Some(cluster)))
             section #nodes { (nodes::render_nodes(data, cluster)) }
+            (graphs::render_graphs(data, Some(cluster)))
             div.pair #activity {
                 section #events { (events::render_events(data, Some(cluster))) }
                 section #overrides { (overrides::render_overrides(data, Some(cluster))) }

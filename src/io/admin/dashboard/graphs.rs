@@ -31,6 +31,29 @@ use steerdns_core::observability::series::store::{SeriesRange, SeriesStore};
 use steerdns_core::observability::series::view::{ClusterSeries, SeriesRequest, SeriesView};
 use steerdns_core::observability::status::ClusterStatus;
 
+/// A period that the graphs can show.
+#[derive(Clone, Copy, PartialEq)]
+enum GraphPeriod {
+    /// The end of [`SeriesRange::Hour`], in which an outage of two minutes is a sliver.
+    QuarterHour,
+    Whole(SeriesRange),
+}
+
+impl GraphPeriod {
+    /// All periods, each with its value of the `range` query parameter and its label.
+    const ALL: [(GraphPeriod, &str, &str); 4] = [
+        (GraphPeriod::QuarterHour, "15m", "15 min"),
+        (GraphPeriod::Whole(SeriesRange::Hour), "hour", "Hour"),
+        (GraphPeriod::Whole(SeriesRange::Day), "day", "Day"),
+        (GraphPeriod::Whole(SeriesRange::Week), "week", "Week"),
+    ];
+
+    fn from_params(params: &DashboardParams) -> GraphPeriod {
+        let selected = GraphPeriod::ALL.into_iter().find(|(_, name, _)| *name == params.get("range"));
+        selected.map_or(GraphPeriod::Whole(SeriesRange::default()), |(period, ..)| period)
+    }
+}
+
 /// What the server has recorded about the past, for the dashboard's graphs, timelines and event list.
 #[derive(Debug)]
 pub struct RecordedData {
@@ -56,11 +79,15 @@ impl RecordedData {
         backend: &dyn AdminBackend,
         params: &DashboardParams,
     ) -> Result<RecordedData, AdminError> {
-        let range = SeriesRange::parse(params.get("range")).unwrap_or_default();
+        let (range, steps) = match GraphPeriod::from_params(params) {
+            GraphPeriod::QuarterHour => (SeriesRange::Hour, SeriesRange::Hour.point_count() / 4),
+            GraphPeriod::Whole(range) => (range, range.point_count()),
+        };
         let cluster = Some(params.get("cluster")).filter(|name| !name.is_empty()).map(str::to_owned);
-        let series = backend
+        let mut series = backend
             .series(&SeriesRequest { range, cluster })
             .or_else(|_| backend.series(&SeriesRequest { range, cluster: None }))?;
+        series.keep_last(steps);
         Ok(RecordedData { series, activity: backend.activity().map_err(|error| error.message) })
     }
 
@@ -74,7 +101,8 @@ impl RecordedData {
 /// view of `cluster`.
 pub(super) fn render_graphs(data: &DashboardData, cluster: Option<&ClusterStatus>) -> Markup {
     let view = &data.recorded.series;
-    let axis = TimeAxis::from_view(view);
+    let (axis, selected) = (TimeAxis::from_view(view), GraphPeriod::from_params(&data.params));
+    let length = if selected == GraphPeriod::QuarterHour { "15 minutes" } else { view.range.name() };
     let (answers, others) = match cluster {
         Some(cluster) => panels::build_cluster_charts(data, &cluster.cluster),
         None => panels::build_server_charts(data),
@@ -84,11 +112,11 @@ pub(super) fn render_graphs(data: &DashboardData, cluster: Option<&ClusterStatus
         section #graphs {
             div.graph-head {
                 (render_heading("Traffic and health", &format!("/series?range={}{filter}", view.range.name())))
-                p.small { "Last " (view.range.name()) " in steps of " (format_duration(view.step_s)) ", times in UTC" }
+                p.small { "Last " (length) " in steps of " (format_duration(view.step_s)) ", times in UTC" }
                 nav.graph-ranges aria-label="Period of the graphs" {
-                    @for (range, label) in SeriesRange::ALL.into_iter().zip(["Hour", "Day", "Week"]) {
-                        a data-view href={ (data.params.url_with(&[("range", range.name())])) "#graphs" }
-                            aria-current=[(range == view.range).then_some("true")] { (label) }
+                    @for (period, name, label) in GraphPeriod::ALL {
+                        a data-view href={ (data.params.url_with(&[("range", name)])) "#graphs" }
+                            aria-current=[(period == selected).then_some("true")] { (label) }
                     }
                 }
             }

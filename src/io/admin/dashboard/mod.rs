@@ -3,10 +3,10 @@
 //!
 //! ```text
 //! problems         current problems and their impact on viewers
-//! totals           the numbers of healthy clusters, nodes and nameservers
-//! graphs           graphs and health timelines
+//! totals           the numbers of clusters in rotation, nodes up and reachable nameservers
 //! clusters         the list of clusters; `traffic` renders their shares, load and failovers
 //! cluster_detail   the view of one cluster (`/?cluster=sin`), with its `nodes` and their `checks`
+//! graphs           graphs and health timelines
 //! map              which cluster serves which locations, and where queries come from
 //! explain          the answer that a client gets, with all reasons
 //! events           recent events; `overrides` and `drill` have their own sections
@@ -156,8 +156,8 @@ fn render_overview(data: &DashboardData) -> Markup {
     html! {
         section #wrong { (problems::render_problems(data)) }
         (totals::render_totals(data))
-        (graphs::render_graphs(data, None))
         section #clusters { (clusters::render_clusters(data)) }
+        (graphs::render_graphs(data, None))
         div.pair #routing {
             section #map { (map::render_map_section(data, &services)) }
             section #explain {

@@ -11,7 +11,7 @@ use steerdns_core::observability::alert::manager::AlertStage;
 use steerdns_core::observability::alert::summary::{ActiveProblem, ProblemSummary};
 use steerdns_core::observability::status::{ClusterStatus, ServerStatus};
 
-/// The number of problems on one page. More would push the graphs and clusters off the screen.
+/// The number of problems on one page. More would push the clusters off the screen.
 const PROBLEMS_PER_PAGE: usize = 5;
 /// The maximum number of further alerts that are listed for one problem, such as for its other addresses.
 const MAX_RELATED_ALERTS: usize = 10;

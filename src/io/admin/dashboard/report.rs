@@ -42,6 +42,7 @@ pub fn render_report_html(document: &ReportDocument) -> String {
                     h1 { (document.title) }
                     @for finding in &document.findings { p.finding { (finding) } }
                     dl { @for (label, text) in &document.summary { dt { (label) } dd { (render_message(text)) } } }
+                    @if !document.remarks.is_empty() { p { (document.remarks.join(" ")) } }
                     @if let Some(chart) = &document.chart { (render_chart(chart)) }
                     @for (index, section) in document.sections.iter().enumerate() {
                         (render_section(section, index))

@@ -1,34 +1,40 @@
 //! Renders the totals at the top of the dashboard: clusters, nodes, queries, overrides and nameservers.
 
+use std::collections::BTreeMap;
+
 use maud::{Markup, html};
 
 use super::DashboardData;
 use super::format::{format_duration, format_number};
 use super::health::{HealthBadge, HealthCategory};
+use steerdns_core::observability::alert::display_state::DisplayState;
 use steerdns_core::observability::status::ClusterStatus;
 
 /// Renders a row of tiles with the server's totals. The numbers of clusters in each state link to the
 /// filtered list.
 pub(super) fn render_totals(data: &DashboardData) -> Markup {
     let status = &data.status;
-    let categories: Vec<HealthCategory> =
-        status.clusters.iter().map(|cluster| HealthBadge::from_cluster(cluster).category).collect();
-    let count = |wanted: HealthCategory| categories.iter().filter(|category| **category == wanted).count();
+    // The links use the labels of the cluster table, so that a state has one name.
+    let mut states: BTreeMap<(HealthCategory, &str), usize> = BTreeMap::new();
+    for badge in status.clusters.iter().map(HealthBadge::from_cluster) {
+        *states.entry((badge.category, badge.label)).or_default() += 1;
+    }
+    states.retain(|(category, _), _| *category != HealthCategory::Healthy);
     let state_links = html! {
-        @for (category, name) in HealthCategory::ALL {
-            @if category != HealthCategory::Healthy && count(category) > 0 {
-                @let url = data.params.url_with(&[("state", name), ("q", ""), ("region", ""), ("page", "")]);
-                a href={ (url) "#clusters" } data-view { (count(category)) " " (name) } " "
-            }
+        @for ((category, label), count) in states {
+            @let name = HealthCategory::ALL[category as usize].1;
+            @let url = data.params.url_with(&[("state", name), ("q", ""), ("region", ""), ("page", "")]);
+            a href={ (url) "#clusters" } data-view { (count) " " (label) } " "
         }
     };
+    let in_rotation = status.clusters.iter().filter(|cluster| is_in_rotation(cluster)).count();
     let counts = status.clusters.iter().map(ClusterStatus::count_nodes);
     let (nodes_up, nodes) = counts.fold((0, 0), |(up, total), count| (up + count.up, total + count.total));
     html! {
         dl.totals #totals {
             div {
-                dt { "Healthy clusters" }
-                (render_ratio(count(HealthCategory::Healthy), categories.len()))
+                dt { "Clusters in rotation" }
+                (render_ratio(in_rotation, status.clusters.len()))
                 dd.small { (state_links) }
             }
             div { dt { "Nodes up" } (render_ratio(nodes_up, nodes)) }
@@ -57,6 +63,14 @@ pub(super) fn render_totals(data: &DashboardData) -> Markup {
             }
         }
     }
+}
+
+/// Returns whether at least some of the cluster's nodes serve its own clients.
+fn is_in_rotation(cluster: &ClusterStatus) -> bool {
+    use DisplayState::{HeldUp, PartlyDown, PartlyOut, Suspect, Up};
+    matches!(cluster.effective_state(), Up | HeldUp | Suspect | PartlyDown | PartlyOut)
+        && cluster.failover.is_none()
+        && cluster.held_back_s.is_none()
 }
 
 /// Renders `part` and `total` as text such as `10 of 12`, for one of the dashboard's summary tiles.

@@ -23,7 +23,7 @@ const BRIEF_SHIFT_SECS: f64 = 10.0;
 const BRIEF_SHIFT_FRACTION: f64 = 0.25;
 /// The maximum number of rows in the table of the affected share over time.
 const MAX_TIMELINE_ROWS: usize = 12;
-/// The columns of the traffic shift tables.
+/// The columns of the traffic shift table.
 const SHIFT_COLUMNS: [&str; 9] = [
     "Duration",
     "From",
@@ -36,15 +36,13 @@ const SHIFT_COLUMNS: [&str; 9] = [
     "Services",
 ];
 
-/// A function that returns the text of a shift's "Reason" column.
-type ReasonFormatter = fn(&TrafficShiftKey) -> String;
-
 impl ReportSectionBuilder<'_> {
     /// Builds the incident report's table of the affected share of traffic over time, which has the figures
-    /// of its chart. Returns `None` if no traffic was affected.
-    pub(super) fn traffic_timeline_section(&self) -> Option<ReportSection> {
+    /// of its chart. It has no rows if the share was constant, because the summary states it.
+    pub(super) fn traffic_timeline_section(&self) -> ReportSection {
         let traffic = &self.report.summary.traffic;
-        let rows = traffic.split_into_intervals(MAX_TIMELINE_ROWS).into_iter().map(|interval| ReportRow {
+        let intervals = Some(traffic.split_into_intervals(MAX_TIMELINE_ROWS)).filter(|all| all.len() > 1);
+        let rows = intervals.into_iter().flatten().map(|interval| ReportRow {
             cells: vec![
                 self.format_time(WallTime(interval.since_ms)),
                 format_duration_ms(interval.until_ms - interval.since_ms),
@@ -54,7 +52,7 @@ impl ReportSectionBuilder<'_> {
             ],
             is_severe: interval.failed_peak_share > 0.0,
         });
-        let section = ReportSection {
+        ReportSection {
             title: "Traffic affected over time".into(),
             columns: vec![
                 "Time",
@@ -65,58 +63,40 @@ impl ReportSectionBuilder<'_> {
             ],
             rows: rows.collect(),
             remarks: Vec::new(),
-        };
-        Some(section).filter(|section| !section.rows.is_empty())
+        }
     }
 
     /// Builds the incident report's table of all periods in which clients did not get healthy nodes of their
     /// preferred cluster.
     pub(super) fn traffic_shifts_section(&self) -> ReportSection {
         let shifts: Vec<&TrafficShift> = self.report.moves.iter().collect();
-        let rows = self.traffic_shift_rows(&shifts, |key| {
-            let unused = key.unused.as_ref().map(|unused| format!("; {}", describe_idle_cluster(unused)));
-            format!("{}{}", describe_shift_cause(key), unused.unwrap_or_default())
-        });
-        let mut section =
-            self.build_section("Rerouted traffic", &SHIFT_COLUMNS, rows, "No clients were rerouted.");
+        let rows = self.traffic_shift_rows(&shifts);
+        let mut section = self.build_section("Rerouted traffic", &SHIFT_COLUMNS, rows, "");
         let note = "A share of queries refers to all steered queries, and is estimated from the queries that \
                     each cluster received before its clients moved. A share of address space refers to the \
                     client IP addresses of the most affected service, and is shown if too few queries were \
                     counted. Countries are shares of the moved address space. Clients receive a new DNS answer \
                     within one TTL.";
-        section.remarks.extend((!shifts.is_empty()).then(|| note.into()));
-        section
-    }
-
-    /// Builds the incident report's "Avoidable rerouting" table, of the periods in which clients bypassed a
-    /// nearer cluster that could have served them.
-    pub(super) fn avoidable_shifts_section(&self) -> ReportSection {
-        let shifts: Vec<&TrafficShift> =
-            self.report.moves.iter().filter(|shift| shift.key.idle.is_some()).collect();
-        let rows = self.traffic_shift_rows(&shifts, |key| {
-            key.idle.as_ref().map(describe_idle_cluster).unwrap_or_default()
-        });
-        let empty_text = "No clients were routed away from a cluster that could have served them.";
-        let mut section = self.build_section("Avoidable rerouting", &SHIFT_COLUMNS, rows, empty_text);
-        section.remarks.extend((!shifts.is_empty()).then(|| {
+        let avoidable: Vec<_> = shifts.into_iter().filter(|shift| shift.key.idle.is_some()).collect();
+        section.remarks.extend((!avoidable.is_empty()).then(|| {
             format!(
                 "Clients were routed away from a closer cluster that was operational for a total of {}.",
-                format_secs(total_duration_secs(&shifts))
+                format_secs(total_duration_secs(&avoidable))
             )
         }));
+        section.remarks.push(note.into());
         section
     }
 
     /// Builds the incident report's table rows for `shifts`, the periods in which clients did not get healthy
     /// nodes of their preferred cluster, in time order. Shifts share a row if they differ only in their
-    /// services, repeat within a minute, belong to one slow start, or are brief. `format_reason` supplies the
-    /// "Reason" column.
-    fn traffic_shift_rows(&self, shifts: &[&TrafficShift], format_reason: ReasonFormatter) -> Vec<ReportRow> {
+    /// services, repeat within a minute, belong to one slow start, or are brief.
+    fn traffic_shift_rows(&self, shifts: &[&TrafficShift]) -> Vec<ReportRow> {
         let mut similar: BTreeMap<_, Vec<Vec<&TrafficShift>>> = BTreeMap::new();
         for shift in shifts {
             let key = &shift.key;
             let to = key.to.as_ref().filter(|_| key.why != DisplacementReason::SlowStart);
-            similar.entry((&key.from, to, &key.gets, format_reason(key))).or_default().push(vec![*shift]);
+            similar.entry((&key.from, to, &key.gets, describe_reason(key))).or_default().push(vec![*shift]);
         }
         let groups = similar.into_values().flat_map(merge_adjacent_groups);
         let groups: Vec<_> = groups.map(|group| (total_duration_secs(&group), group)).collect();
@@ -132,14 +112,14 @@ impl ReportSectionBuilder<'_> {
         }
         rows.extend(brief.into_iter().flat_map(merge_adjacent_groups));
         rows.sort_by_key(|group| group[0].since);
-        rows.iter().map(|group| self.traffic_shift_row(group, format_reason)).collect()
+        rows.iter().map(|group| self.traffic_shift_row(group)).collect()
     }
 
     /// Builds one row of the incident report's rerouting table for a `group` of traffic shifts (periods in
     /// which clients did not get healthy nodes of their preferred cluster), which must be non-empty and start
-    /// with the earliest. `format_reason` supplies the "Reason" column. The duration, shares of traffic,
+    /// with the earliest.  The duration, shares of traffic,
     /// countries and latency all describe the group's clients within the report's period.
-    fn traffic_shift_row(&self, group: &[&TrafficShift], format_reason: ReasonFormatter) -> ReportRow {
+    fn traffic_shift_row(&self, group: &[&TrafficShift]) -> ReportRow {
         let keys = || group.iter().map(|shift| &shift.key);
         let phases: Vec<_> = group.iter().map(|shift| shift.as_phased()).collect();
         let impact = TrafficImpact::measure(&phases, &self.report.query_weights);
@@ -150,7 +130,7 @@ impl ReportSectionBuilder<'_> {
         let services = format_name_list(services.collect());
         let types = format_name_list(keys().map(|key| key.rtype.clone()).collect());
         let others = if keys().any(|key| key.other_services > 0) { " and other services" } else { "" };
-        let reasons: BTreeSet<String> = keys().map(format_reason).collect();
+        let reasons: BTreeSet<String> = keys().map(describe_reason).collect();
         // With their second clauses, several reasons would fill half a printed page.
         let first_clause = |reason: &String| reason.split("; ").next().unwrap_or_default().to_owned();
         let (prefix, reasons) = match reasons.len() > 1 {
@@ -213,8 +193,17 @@ fn describe_destination(key: &TrafficShiftKey) -> String {
     }
 }
 
+/// Returns the text of the "Reason" column, which also names any operational cluster that was skipped.
+fn describe_reason(key: &TrafficShiftKey) -> String {
+    let idle = key.idle.iter().chain(key.unused.iter().filter(|unused| Some(*unused) != key.idle.as_ref()));
+    let is_cause_idle = idle.clone().any(|idle| idle.cluster == key.from && idle.why == key.why);
+    let cause = (!is_cause_idle).then(|| describe_shift_cause(key));
+    cause.into_iter().chain(idle.map(describe_idle_cluster)).collect::<Vec<_>>().join("; ")
+}
+
 /// Returns the incident report's text on why a cluster with healthy nodes did not get the clients that prefer
 /// it: "sin was operational but …".
 fn describe_idle_cluster(idle: &IdleCluster) -> String {
-    format!("{} was operational but {}", idle.cluster, describe_skip_reason(idle.why))
+    let reason = describe_skip_reason(idle.why);
+    format!("{} was operational but {}", idle.cluster, reason.strip_prefix("was ").unwrap_or(reason))
 }

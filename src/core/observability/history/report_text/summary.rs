@@ -1,11 +1,12 @@
 //! The five lines at the top of an incident report.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
     ReportSectionBuilder, describe_shift_cause, format_count, format_interval_length, format_name_list,
     format_secs, format_share,
 };
+use crate::authority::impact::displaced::DisplacementReason;
 use crate::authority::impact::text::format_percent;
 use crate::observability::history::report::NodeFailure;
 
@@ -26,19 +27,47 @@ impl ReportSectionBuilder<'_> {
     fn describe_failure(&self) -> String {
         let summary = &self.report.summary;
         match (self.report.failures.first(), self.report.moves.first()) {
-            (Some(first), _) => format!(
-                "{} in {} {} down ({}). The first failure was in {} ({}).",
-                format_count(summary.nodes, "node"),
-                format_count(summary.clusters.len(), "cluster"),
-                if summary.nodes == 1 { "was" } else { "were" },
-                format_name_list(summary.clusters.clone()),
-                first.cluster,
-                first.cause
-            ),
+            (Some(first), _) => {
+                let (nodes, cause) = (format_count(summary.nodes, "node"), &first.cause);
+                let verb = if summary.nodes == 1 { "was" } else { "were" };
+                let clusters = format_name_list(summary.clusters.clone());
+                match (self.describe_failed_clusters(), summary.clusters.len()) {
+                    (Some(failed), 1) => format!("{failed}: {nodes} failed ({cause})."),
+                    (None, 1) => format!("{nodes} in cluster {clusters} {verb} down ({cause})."),
+                    (failed, count) => format!(
+                        "{}{nodes} in {count} clusters were down ({clusters}). The first failure was in {} ({cause}).",
+                        failed.map(|failed| failed + ". In total, ").unwrap_or_default(),
+                        first.cluster
+                    ),
+                }
+            }
             (None, Some(first)) => {
                 format!("No nodes were down. Rerouting started because {}.", describe_shift_cause(&first.key))
             }
             (None, None) => "No nodes were down.".into(),
+        }
+    }
+
+    /// Names the clusters whose clients had to leave because all nodes were down, if there are any.
+    fn describe_failed_clusters(&self) -> Option<String> {
+        let mut types: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+        for key in self.report.moves.iter().map(|shift| &shift.key) {
+            let has_failures = self.report.summary.clusters.contains(&key.from);
+            if key.why == DisplacementReason::Down && !key.scaled_to_zero && has_failures {
+                types.entry(&key.from).or_default().insert(&key.rtype);
+            }
+        }
+        let names =
+            types.iter().map(|(cluster, types)| match (types.contains("A"), types.contains("AAAA")) {
+                (true, false) => format!("{cluster} (IPv4)"),
+                (false, true) => format!("{cluster} (IPv6)"),
+                _ => (*cluster).to_owned(),
+            });
+        let names = format_name_list(names.collect());
+        match types.len() {
+            0 => None,
+            1 => Some(format!("The whole cluster {names} was down")),
+            count => Some(format!("{count} whole clusters were down: {names}")),
         }
     }
 
@@ -113,7 +142,11 @@ impl ReportSectionBuilder<'_> {
             ),
             false => format!("{mean} for {duration}."),
         };
+        let has_all_failed = traffic.timeline.iter().all(|step| step.failed_share >= step.affected_share);
         match traffic.failed_s > 0.0 {
+            true if has_all_failed => {
+                format!("{amount} All of this traffic received unhealthy nodes or no answer.")
+            }
             true => format!(
                 "{amount} For {}, up to {} received unhealthy nodes or no answer.",
                 format_secs(traffic.failed_s),

@@ -37,7 +37,7 @@ impl TimeAxis {
     /// intervals of the time series in `view`.
     pub(super) fn from_view(view: &SeriesView) -> TimeAxis {
         let (range, start_secs) = (view.range, view.start_unix_s);
-        TimeAxis { range, start_secs, step_secs: view.step_s as i64, steps: range.point_count() }
+        TimeAxis { range, start_secs, step_secs: view.step_s as i64, steps: view.answers_per_s.len() }
     }
 
     /// Returns the Unix time in seconds at which a graph's time interval with the index `step` starts.
@@ -64,9 +64,10 @@ impl TimeAxis {
         format!("{:.2}%", 100.0 * steps / self.steps as f64)
     }
 
-    /// Returns the ticks at round times in UTC: every 10 minutes, every 3 hours, or every midnight.
+    /// Returns the ticks at round times in UTC: every 2 or 10 minutes, every 3 hours, or every midnight.
     pub(super) fn ticks(self) -> Vec<TimeTick> {
         let interval_secs = match self.range {
+            SeriesRange::Hour if self.steps < self.range.point_count() => 120,
             SeriesRange::Hour => 600,
             SeriesRange::Day => 3 * 3600,
             SeriesRange::Week => 86_400,

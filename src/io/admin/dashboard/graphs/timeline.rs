@@ -146,7 +146,7 @@ fn rank_affected_clusters(data: &DashboardData) -> Vec<&ClusterStatus> {
 fn cluster_states(data: &DashboardData, cluster: &ClusterStatus) -> Vec<StripState> {
     match data.recorded.find_cluster(&cluster.cluster) {
         Some(series) => convert_states(&series.state),
-        None => vec![StripState::NoData; data.recorded.series.range.point_count()],
+        None => vec![StripState::NoData; data.recorded.series.answers_per_s.len()],
     }
 }
 

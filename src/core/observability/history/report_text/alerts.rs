@@ -1,0 +1,190 @@
+//! The incident report's table of alerts, which has one row for an alert, its notifications and its end.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use super::{ReportSectionBuilder, format_duration_ms, format_name_list};
+use crate::base::text::join_truncated;
+use crate::observability::alert::notification::AlertEvent;
+use crate::observability::history::document::ReportSection;
+use crate::observability::history::entry::{AlertRecord, DeliveryOutcome};
+use crate::observability::history::period::WallTime;
+use crate::observability::history::report::{IncidentReport, MergedEntry, ReportNotification};
+
+/// How many receivers a row lists, and separately how many failed deliveries.
+const MAX_LISTED_DELIVERIES: usize = 8;
+
+/// An alert's name, and what it is about.
+type AlertSubject<'s> = (&'s str, &'s str);
+
+/// One occurrence of an alert.
+struct AlertRow<'s> {
+    at: WallTime,
+    record: &'s AlertRecord,
+    servers: BTreeSet<&'s String>,
+    /// The servers that have logged the alert, but not its end.
+    firing_on: BTreeSet<&'s String>,
+    resolved_at: Option<WallTime>,
+    /// For each receiver, how many ms after the start of the problem it was first notified.
+    delivered: BTreeMap<&'s str, Option<u64>>,
+    failures: BTreeSet<String>,
+}
+
+/// The rows of the table, while the history is replayed.
+#[derive(Default)]
+struct AlertTable<'s> {
+    rows: Vec<AlertRow<'s>>,
+    latest: HashMap<AlertSubject<'s>, usize>,
+    /// The rows that are firing, by subject and server.
+    firing: HashMap<(AlertSubject<'s>, &'s String), Vec<usize>>,
+}
+
+impl ReportSectionBuilder<'_> {
+    pub(super) fn alerts_section(&self) -> ReportSection {
+        let rows = AlertTable::from_report(self.report).rows.into_iter().map(|row| {
+            let resolved = match row.resolved_at.map(|at| self.format_time(at)) {
+                None => "-".into(),
+                Some(time) if row.firing_on.is_empty() => time,
+                Some(time) => {
+                    let servers = format_name_list(row.firing_on.iter().copied().cloned().collect());
+                    format!("{time} (not on {servers})")
+                }
+            };
+            let cells = vec![
+                row.record.alert.clone(),
+                row.record.summary.clone(),
+                resolved,
+                row.describe_deliveries(),
+            ];
+            self.build_row(row.at, cells, row.servers, !row.failures.is_empty())
+        });
+        let columns = ["Alert", "Summary", "Resolved", "Notifications"];
+        let mut section =
+            self.build_section("Alerts", &columns, rows.collect(), "No alerts fired or resolved.");
+        let note = "Delivery times are measured from the start of the problem.";
+        section.remarks.extend((!self.report.notifications.is_empty()).then(|| note.into()));
+        section
+    }
+}
+
+impl<'s> AlertTable<'s> {
+    fn from_report(report: &'s IncidentReport) -> AlertTable<'s> {
+        let (mut table, mut alerts) = (AlertTable::default(), report.alerts.iter().peekable());
+        for notification in &report.notifications {
+            while let Some(alert) = alerts.next_if(|alert| alert.at <= notification.at) {
+                table.add_alert(alert);
+            }
+            table.add_notification(notification);
+        }
+        alerts.for_each(|alert| table.add_alert(alert));
+        table
+    }
+
+    fn add_row(&mut self, at: WallTime, record: &'s AlertRecord) -> usize {
+        self.latest.insert(subject_of(record), self.rows.len());
+        self.rows.push(AlertRow {
+            at,
+            record,
+            servers: BTreeSet::new(),
+            firing_on: BTreeSet::new(),
+            resolved_at: None,
+            delivered: BTreeMap::new(),
+            failures: BTreeSet::new(),
+        });
+        self.rows.len() - 1
+    }
+
+    fn add_alert(&mut self, entry: &'s MergedEntry<AlertRecord>) {
+        let (record, subject) = (&entry.content, subject_of(&entry.content));
+        if record.event == AlertEvent::Resolved {
+            return self.add_resolution(entry);
+        }
+        let is_same = |index: &usize| {
+            let row = &self.rows[*index];
+            // Servers may report the same alert with different figures, and its delivery may be logged first.
+            let is_new_server = entry.servers.iter().all(|server| !row.firing_on.contains(server));
+            row.resolved_at.is_none() && (is_new_server || record.event == AlertEvent::Repeated)
+        };
+        let existing = self.latest.get(&subject).copied().filter(is_same);
+        let index = existing.unwrap_or_else(|| self.add_row(entry.at, record));
+        for server in &entry.servers {
+            self.rows[index].servers.insert(server);
+            if self.rows[index].firing_on.insert(server) {
+                self.firing.entry((subject, server)).or_default().push(index);
+            }
+        }
+    }
+
+    /// Ends the rows of an alert. The recovery of part of a group, or of an alert that fired before the period,
+    /// gets a row of its own.
+    fn add_resolution(&mut self, entry: &'s MergedEntry<AlertRecord>) {
+        let (record, subject) = (&entry.content, subject_of(&entry.content));
+        let is_partial = is_group(subject) && record.summary.contains(" still ");
+        let mut ended = Vec::new();
+        for server in entry.servers.iter().filter(|_| !is_partial) {
+            for index in self.firing.remove(&(subject, server)).unwrap_or_default() {
+                self.rows[index].firing_on.remove(server);
+                ended.push(index);
+            }
+        }
+        if ended.is_empty() {
+            ended.push(self.add_row(entry.at, record));
+            self.rows[ended[0]].servers.extend(&entry.servers);
+        }
+        ended.into_iter().for_each(|index| self.rows[index].resolved_at = Some(entry.at));
+    }
+
+    fn add_notification(&mut self, entry: &'s MergedEntry<ReportNotification>) {
+        let ReportNotification { receiver, about, began, outcome, why } = &entry.content;
+        let is_resolution = about.event == AlertEvent::Resolved;
+        let existing = self.latest.get(&subject_of(about)).copied();
+        let index = existing.unwrap_or_else(|| self.add_row(entry.at, about));
+        let (row, reason) = (&mut self.rows[index], why.as_deref().unwrap_or_default());
+        row.servers.extend(&entry.servers);
+        // Alertmanager is notified of single alerts, for which the history has only their group.
+        if is_resolution && row.firing_on.is_empty() {
+            row.resolved_at.get_or_insert(entry.at);
+        }
+        let failure = match outcome {
+            DeliveryOutcome::Delivered => {
+                let delay_ms = (about.event == AlertEvent::Fired).then(|| entry.at.0.saturating_sub(began.0));
+                row.delivered.entry(receiver).or_insert(delay_ms);
+                return;
+            }
+            DeliveryOutcome::Failed => format!("failed, retry scheduled ({reason})"),
+            DeliveryOutcome::Refused => format!("rejected ({reason})"),
+            DeliveryOutcome::Dropped => "dropped (the notification queue was full)".into(),
+        };
+        row.failures
+            .insert(format!("{receiver}: {}{failure}", if is_resolution { "resolution " } else { "" }));
+    }
+}
+
+impl AlertRow<'_> {
+    /// Returns a text such as `delivered to chat after 6.2 s; pager: rejected (status 404)`.
+    fn describe_deliveries(&self) -> String {
+        let receivers = self.delivered.iter().map(|(receiver, delay_ms)| match delay_ms {
+            Some(ms) => format!("{receiver} after {}", format_duration_ms(*ms)),
+            None => (*receiver).to_owned(),
+        });
+        let delivered = join_truncated(receivers, MAX_LISTED_DELIVERIES);
+        let failures = join_truncated(&self.failures, MAX_LISTED_DELIVERIES);
+        match (delivered.is_empty(), failures.is_empty()) {
+            (true, true) => "-".into(),
+            (true, false) => failures,
+            (false, true) => format!("delivered to {delivered}"),
+            (false, false) => format!("delivered to {delivered}; {failures}"),
+        }
+    }
+}
+
+/// The history stores no labels. The first clause of a summary identifies an alert, and its figures follow.
+fn subject_of(record: &AlertRecord) -> AlertSubject<'_> {
+    let summary = record.summary.strip_prefix("resolved: ").unwrap_or(&record.summary);
+    let end = [": ", "; ", " (and "].into_iter().filter_map(|separator| summary.find(separator)).min();
+    (&record.alert, &summary[..end.unwrap_or(summary.len())])
+}
+
+/// Returns whether the subject is only a cluster or region, as in `sin: 2 of 8 nodes down`.
+fn is_group((_, subject): AlertSubject<'_>) -> bool {
+    !subject.contains(' ')
+}
