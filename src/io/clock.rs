@@ -4,7 +4,6 @@
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use steerdns_core::base::time::CurrentTime;
-pub use steerdns_core::base::time::duration_to_millis;
 
 /// Returns the time since the Unix epoch by the system clock, or zero if the clock is set before 1970.
 pub fn unix_now() -> Duration {

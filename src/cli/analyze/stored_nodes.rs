@@ -4,9 +4,9 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use steerdns_config::text::wording::{format_count, format_list};
 use steerdns_core::authority::dynamic::DynamicZones;
 use steerdns_core::authority::plan::Plan;
+use steerdns_core::base::text::{format_count, format_list};
 use steerdns_core::topology::membership::Memberships;
 use steerdns_io::state;
 

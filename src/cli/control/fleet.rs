@@ -10,7 +10,8 @@ use crate::cli::support::offline_change::{AttributionArgs, OfflineOutcome, State
 use crate::cli::support::table::{format_age, format_table};
 use crate::cli::{ConfigArgs, print_stdout, report_failure};
 use steerdns_config::server::ServerConfig;
-use steerdns_config::text::wording::{format_count, invalid_key_reason};
+use steerdns_config::text::wording::invalid_key_reason;
+use steerdns_core::base::text::format_count;
 use steerdns_core::observability::alert::git_sync::short_commit_id;
 use steerdns_io::admin::requests::RemoveServerRequest;
 use steerdns_io::fleet::credentials::FleetCredentials;

@@ -8,10 +8,10 @@ use super::change_args::ChangeArgs;
 use super::drain::parse_timeout;
 use crate::cli::support::control_client::{connect_error, request_json};
 use crate::cli::{block_on, report_failure};
+use steerdns_core::base::time::duration_to_millis;
 use steerdns_io::admin::control::{CallError, call_server};
 use steerdns_io::admin::requests::ReplaceRequest;
 use steerdns_io::admin::responses::{ReplaceState, ReplaceStatus};
-use steerdns_io::clock::duration_to_millis;
 
 /// The exit status if the server cannot hand over, so that only a restart can replace it.
 const EXIT_UNSUPPORTED: u8 = 3;

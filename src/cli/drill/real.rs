@@ -16,7 +16,7 @@ use super::{DrillError, ImpactFormat};
 use crate::cli::control::change_args::login_name;
 use crate::cli::print_stdout;
 use crate::cli::support::control_client::{ControlClient, request_json};
-use steerdns_config::text::wording::format_count;
+use steerdns_core::base::text::format_count;
 use steerdns_core::health::overrides::NodeSelector;
 use steerdns_core::steering::slots::SLOTS;
 use steerdns_io::admin::requests::{DrillRequest, StopDrillRequest, to_query_string};

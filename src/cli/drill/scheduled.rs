@@ -15,6 +15,7 @@ use crate::cli::report_failure;
 use crate::cli::support::control_client::ControlClient;
 use steerdns_config::diagnostic::render;
 use steerdns_core::authority::impact::displaced::DisplacementReason;
+use steerdns_core::base::time::duration_to_millis;
 use steerdns_core::health::verdict::DRILL_LAYER;
 use steerdns_core::observability::alert::message::format_rfc3339;
 use steerdns_core::observability::history::document::{ReportDocument, ReportRow, ReportSection};
@@ -22,7 +23,7 @@ use steerdns_core::observability::history::period::ReportPeriod;
 use steerdns_core::observability::history::report::IncidentReport;
 use steerdns_core::observability::history::report_text::build_report_document;
 use steerdns_io::admin::dashboard::render_report_html;
-use steerdns_io::clock::{duration_to_millis, unix_now};
+use steerdns_io::clock::unix_now;
 use steerdns_io::load;
 use steerdns_io::notifier::NotifyDestination;
 

@@ -10,7 +10,7 @@ use super::status_text::{has_problem, rows_by_node, target_row};
 use crate::cli::support::control_client::ControlClient;
 use crate::cli::support::table::{format_table, is_color_enabled};
 use crate::cli::{encode_query, print_stdout, report_failure};
-use steerdns_config::text::wording::format_count;
+use steerdns_core::base::text::format_count;
 use steerdns_core::observability::status::TargetStatus;
 
 const TABLE_HEADER: [&str; 6] = ["node", "address", "check", "status", "duration", "details"];

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use steerdns_config::text::duration;
+use steerdns_core::base::time::duration_to_millis;
 use steerdns_core::observability::alert::message::{
     format_date, format_rfc3339, humanize_rfc3339, parse_rfc3339,
 };
 use steerdns_core::observability::history::period::ReportPeriod;
-use steerdns_io::clock::duration_to_millis;
 
 const DAY_MS: u64 = 86_400_000;
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use serde_json::Value;
 
 use crate::cli::support::table::format_age;
-use steerdns_config::text::wording::format_count;
+use steerdns_core::base::text::format_count;
 use steerdns_core::observability::alert::display_state::DisplayState;
 use steerdns_core::observability::alert::git_sync::short_commit_id;
 use steerdns_core::observability::alert::summary::ActiveProblem;

@@ -10,7 +10,8 @@ use crate::cli::{PACKAGED_CONFIG_DIR, print_stdout, report_failure, setup::init_
 use steerdns_config::clusters::location::format_point;
 use steerdns_config::diagnostic::render;
 use steerdns_config::init::{CommentLanguage, InitCluster, InitConfig, InitLocation, InitService, input};
-use steerdns_config::text::wording::{format_count, format_value};
+use steerdns_config::text::wording::format_value;
+use steerdns_core::base::text::format_count;
 
 /// The state directory of the packaged server, which cannot write anywhere else.
 const PACKAGED_STATE_DIR: &str = "/var/lib/steerdns";

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use steerdns_config::diagnostic::{Diagnostic, Severity, render};
 use steerdns_config::read::FileSystem;
-use steerdns_config::text::wording::format_list;
+use steerdns_core::base::text::format_list;
 use steerdns_io::load::ConfigLoader;
 use steerdns_io::load::disk::local_file_system;
 

@@ -7,7 +7,7 @@ use serde_json::json;
 
 use crate::cli::monitor::status::OutputFormat;
 use crate::cli::{ConfigArgs, print_stdout, report_failure};
-use steerdns_config::text::wording::format_count;
+use steerdns_core::base::text::format_count;
 use steerdns_server::backup::create_backup;
 
 /// Back up the configuration and server state.

@@ -9,7 +9,7 @@ use crate::document::{ConfigValue, SpannedValue, TableReader};
 use crate::server::alerts::{is_loopback_host, split_host_port};
 use crate::text::networks::parse_prefix;
 use crate::text::values::take_resolvers;
-use crate::text::wording::format_count;
+use steerdns_core::base::text::format_count;
 use steerdns_core::dns::wire::name::Name;
 use steerdns_core::topology::cluster::{FAMILY_ADDRESSES_MAX, IpFamily};
 use steerdns_core::topology::discovery::{DiscoveryEndpoint, DiscoverySource, NodeDiscovery};

@@ -2,7 +2,8 @@
 
 use crate::diagnostic::Diagnostic;
 use crate::document::ConfigValue;
-use crate::text::wording::{closest_match, format_list, format_value};
+use crate::text::wording::{closest_match, format_value};
+use steerdns_core::base::text::format_list;
 use steerdns_core::topology::geo::cities::{self, DataCenterCity};
 use steerdns_core::topology::geo::location::GeoPoint;
 use steerdns_core::topology::geo::places::{self, PlaceMatch};

@@ -25,8 +25,9 @@ use crate::document::{
 };
 use crate::schema;
 use crate::server::fleet::{RawVantage, parse_vantage};
-use crate::text::wording::{format_count, format_value};
+use crate::text::wording::format_value;
 use steerdns_core::base::edition::Edition;
+use steerdns_core::base::text::format_count;
 use steerdns_core::dns::wire::name::Name;
 use steerdns_core::health::quorum::MAX_VANTAGES;
 use steerdns_core::topology::cluster::{

@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::net::IpAddr;
 
-use crate::text::wording::{closest_match, format_list};
+use crate::text::wording::closest_match;
+use steerdns_core::base::text::format_list;
 use steerdns_core::health::overrides::NodeSelector;
 use steerdns_core::topology::cluster::{HOST_SEPARATOR, Inventory};
 

@@ -11,8 +11,8 @@ use serde::Serialize;
 use crate::diagnostic::redact::SecretSpans;
 use crate::diagnostic::{Diagnostic, Severity, SourceFile, SourceSpan};
 use crate::text::lines::{LineColumn, LineIndex};
-use crate::text::wording::format_count;
 use crate::zonefile::rdata;
+use steerdns_core::base::text::format_count;
 use steerdns_core::dns::zone::record::Record;
 
 /// The maximum number of diagnostics to render. Any more than that share a common cause.

@@ -11,8 +11,9 @@ use super::value::{ConfigValue, lookup_variant};
 use crate::diagnostic::{Diagnostic, DiagnosticSink, SourceSpan};
 use crate::schema::{self, KeySchema, ValueType};
 use crate::text::duration;
-use crate::text::wording::{closest_match, format_list, format_value};
+use crate::text::wording::{closest_match, format_value};
 use steerdns_core::base::edition::Edition;
+use steerdns_core::base::text::format_list;
 
 /// A key and its value, as the TOML parser returns them.
 type TomlEntry<'d> = (&'d Spanned<Cow<'d, str>>, &'d Spanned<DeValue<'d>>);

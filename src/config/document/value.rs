@@ -13,9 +13,8 @@ use super::spanned::{DocumentContext, SpannedValue};
 use crate::diagnostic::{Diagnostic, DiagnosticSink, SourceSpan};
 use crate::schema::ValueType;
 use crate::text::duration;
-use crate::text::wording::{
-    closest_match, format_list, format_value, invalid_key_reason, redact_url_secrets,
-};
+use crate::text::wording::{closest_match, format_value, invalid_key_reason, redact_url_secrets};
+use steerdns_core::base::text::format_list;
 
 /// A TOML value with its key, spans and expected type.
 #[derive(Clone)]

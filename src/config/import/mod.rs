@@ -65,7 +65,8 @@ use self::model::{CommentReason, ImportModel, ImportedZone};
 use self::summary::{ImportSummary, ServiceSource};
 use crate::diagnostic::{Diagnostic, Severity, SourceSpan, has_errors};
 use crate::read::FileSystem;
-use crate::text::wording::{format_list, format_value};
+use crate::text::wording::format_value;
+use steerdns_core::base::text::format_list;
 use steerdns_core::dns::wire::name::Name;
 use steerdns_core::topology::geo::embedded::BuiltinTable;
 

@@ -9,7 +9,7 @@ use super::ledger::LedgerBalance;
 use super::model::{ImportedService, ImportedZone};
 use crate::diagnostic::import_effect::ImportOutcome;
 use crate::diagnostic::{Diagnostic, SourceSpan};
-use crate::text::wording::format_count;
+use steerdns_core::base::text::format_count;
 use steerdns_core::dns::wire::name::Name;
 use steerdns_core::dns::zone::record::rtype;
 

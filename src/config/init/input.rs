@@ -7,7 +7,8 @@ use crate::clusters::location::{
     format_candidates, format_suggestions, parse_coordinates, resolve_city, validate_coordinates,
 };
 use crate::text::idn;
-use crate::text::wording::{closest_match, format_list, format_value, invalid_key_reason};
+use crate::text::wording::{closest_match, format_value, invalid_key_reason};
+use steerdns_core::base::text::format_list;
 use steerdns_core::dns::wire::name::Name;
 use steerdns_core::topology::geo::cities::{self, DataCenterCity};
 use steerdns_core::topology::geo::places::{self, PlaceMatch};

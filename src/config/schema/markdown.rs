@@ -4,8 +4,8 @@ use std::fmt::Write;
 
 use super::file::{FILES, FileSchema};
 use super::key::{KeyPresence, KeySchema, TableSchema, ValueType, format_toml_key};
-use crate::text::wording::format_list;
 use steerdns_core::base::edition::Edition;
+use steerdns_core::base::text::format_list;
 
 const INTRODUCTION: &str = "\
 # Configuration reference

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use crate::diagnostic::{Diagnostic, Severity, SourceFile, SourceSpan};
 use crate::text::file_kind::FileKind;
-use crate::text::wording::format_count;
+use steerdns_core::base::text::format_count;
 
 /// The possible field separators. `CsvLine::detect_separator` detects the one that a line uses.
 pub(crate) const SEPARATORS: [u8; 3] = *b",;\t";

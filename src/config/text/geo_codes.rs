@@ -2,7 +2,8 @@
 
 use crate::diagnostic::Diagnostic;
 use crate::document::ConfigValue;
-use crate::text::wording::{format_list, format_value};
+use crate::text::wording::format_value;
+use steerdns_core::base::text::format_list;
 use steerdns_core::topology::geo::countries;
 use steerdns_core::topology::geo::location::{Continent, Country, Subdivision};
 

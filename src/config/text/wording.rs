@@ -5,7 +5,6 @@ use std::ops::Range;
 
 use super::confusables::ConfusableChar;
 use steerdns_core::base::redact::find_userinfo;
-pub use steerdns_core::base::text::{format_count, format_list};
 
 /// The maximum length of an input or candidate for spelling suggestions, in characters.
 const SUGGESTION_CHARS_MAX: usize = 64;
@@ -125,15 +124,6 @@ mod tests {
         assert_eq!(closest_match("GET", ["get"]), Some("get"));
         assert_eq!(closest_match("sin", ["bkk", "fra"]), None);
         assert_eq!(closest_match(&"a".repeat(1_000_000), ["a"]), None);
-    }
-
-    #[test]
-    fn lists_and_counts_are_formatted_as_prose() {
-        assert_eq!(format_list(&["a"], "or"), "`a`");
-        assert_eq!(format_list(&["a", "b", "c"], "and"), "`a`, `b` and `c`");
-        assert_eq!(format_list::<&str>(&[], "or"), "");
-        assert_eq!(format_count(1, "error"), "1 error");
-        assert_eq!(format_count(0, "warning"), "0 warnings");
     }
 
     #[test]

@@ -9,7 +9,7 @@ use super::policies::PolicyTable;
 use super::services::{ResolvedService, format_service_name};
 use crate::diagnostic::Diagnostic;
 use crate::text::duration::format_duration;
-use crate::text::wording::format_count;
+use steerdns_core::base::text::format_count;
 use steerdns_core::health::check::HealthCheck;
 use steerdns_core::health::detection_bound::DetectionBound;
 use steerdns_core::health::quorum::MAX_VOTE_PROPAGATION;

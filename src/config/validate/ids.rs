@@ -6,7 +6,8 @@ use std::sync::Arc;
 use crate::clusters::ClustersConfig;
 use crate::diagnostic::Diagnostic;
 use crate::document::{ParseStatus, SpannedValue};
-use crate::text::wording::{closest_match, format_list, format_value};
+use crate::text::wording::{closest_match, format_value};
+use steerdns_core::base::text::format_list;
 use steerdns_core::topology::cluster::{CheckId, ClusterId};
 
 /// The maximum number of names that a hint lists when none resembles the unknown name.

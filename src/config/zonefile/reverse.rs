@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use crate::text::wording::format_count;
+use steerdns_core::base::text::format_count;
 use steerdns_core::dns::wire::name::Name;
 use steerdns_core::topology::geo::location::Prefix;
 

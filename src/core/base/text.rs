@@ -112,6 +112,15 @@ mod tests {
     use super::*;
 
     #[test]
+    fn lists_and_counts_are_formatted_as_prose() {
+        assert_eq!(format_list(&["a"], "or"), "`a`");
+        assert_eq!(format_list(&["a", "b", "c"], "and"), "`a`, `b` and `c`");
+        assert_eq!(format_list::<&str>(&[], "or"), "");
+        assert_eq!(format_count(1, "error"), "1 error");
+        assert_eq!(format_count(0, "warning"), "0 warnings");
+    }
+
+    #[test]
     fn time_span_uses_at_most_two_units() {
         let seconds = [0, 60, 90, 3599, 3600, 3700, 86_400, 20 * 86_400 + 5 * 3600 + 59];
         let expected =

@@ -6,7 +6,8 @@ use flate2::read::MultiGzDecoder;
 
 use steerdns_config::text::archives::ArchiveFormat;
 use steerdns_config::text::file_kind::{FileKind, has_mmdb_marker};
-use steerdns_config::text::wording::{format_list, format_value};
+use steerdns_config::text::wording::format_value;
+use steerdns_core::base::text::format_list;
 use steerdns_core::topology::geo::database::DatabaseError;
 
 /// The maximum decompressed size, so that a small file cannot exhaust memory. Databases compress to between a

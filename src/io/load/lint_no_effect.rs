@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
 use steerdns_config::diagnostic::{Diagnostic, SourceSpan};
-use steerdns_config::text::wording::format_count;
 use steerdns_config::validate::DefinitionSpans;
 use steerdns_core::authority::plan::{ClientMapping, Plan, PoolKind};
 use steerdns_core::authority::snapshot::Snapshot;
+use steerdns_core::base::text::format_count;
 use steerdns_core::steering::client_classes::RankedList;
 use steerdns_core::steering::node_assignment::NodeAssignment;
 use steerdns_core::steering::rules::{ClientMatch, Policy};

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::{FORMAT_VERSION, check_version, read_json, write_json};
-use crate::clock::duration_to_millis;
+use steerdns_core::base::time::duration_to_millis;
 use steerdns_core::observability::alert::git_sync::CommitPin;
 use steerdns_core::observability::alert::message::parse_rfc3339;
 

@@ -9,7 +9,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use serde::{Deserialize, Serialize};
 
 use super::{preserve_corrupt_file, read_text, write_atomically};
-use crate::clock::duration_to_millis;
+use steerdns_core::base::time::duration_to_millis;
 use steerdns_core::dns::dnssec::key::{DnssecKey, PublicKey};
 use steerdns_core::dns::dnssec::key_file::{
     KeyTiming, file_prefix, file_stem, format_private_key_file, format_public_key_file,

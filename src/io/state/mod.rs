@@ -77,8 +77,8 @@ pub use series::{SERIES_FILE, SeriesFile};
 pub use verdicts::{VERDICTS_FILE, VerdictsSaver, VerdictsWrite, read_verdicts};
 pub use withdrawal::{WITHDRAWAL_FILE, read_withdrawal, write_withdrawal};
 
-use crate::clock::duration_to_millis;
 use steerdns_core::base::private_dir;
+use steerdns_core::base::time::duration_to_millis;
 use steerdns_core::dns::wire::cookie::COOKIE_SECRET_LEN;
 use steerdns_core::health::target::TargetKey;
 use steerdns_core::health::target_status::MAX_VERDICT_AGE;

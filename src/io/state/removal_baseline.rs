@@ -10,8 +10,8 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::{FORMAT_VERSION, check_version, read_json, write_atomically};
-use crate::clock::duration_to_millis;
 use steerdns_core::authority::impact::removals::RemovalBaseline;
+use steerdns_core::base::time::duration_to_millis;
 
 /// The file that stores the removal baseline.
 pub const REMOVAL_BASELINE_FILE: &str = "offer.json";

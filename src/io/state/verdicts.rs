@@ -13,7 +13,7 @@ use super::{
     FORMAT_VERSION, StoredTarget, check_version, read_json, read_text, time_since, time_until, unix_ms_after,
     unix_ms_before, write_json,
 };
-use crate::clock::duration_to_millis;
+use steerdns_core::base::time::duration_to_millis;
 use steerdns_core::health::target_status::StoredVerdict;
 
 /// The file that stores the verdicts.

@@ -13,7 +13,8 @@ use super::owner::FileOwnership;
 use super::server_dirs::ServerDirs;
 use steerdns_config::diagnostic::render;
 use steerdns_core::authority::plan::input::{GitCommit, VERSION};
-use steerdns_io::clock::{duration_to_millis, unix_now};
+use steerdns_core::base::time::duration_to_millis;
+use steerdns_io::clock::unix_now;
 use steerdns_io::load::ConfigLoader;
 use steerdns_io::state;
 

@@ -27,13 +27,14 @@ use crate::fleet::FleetHandle;
 use crate::journal::audit;
 use crate::journal::committer::{CommittedChange, PERSIST_FAILED};
 use crate::stats::updates::UpdateAttempt;
-use steerdns_config::text::wording::format_list;
 use steerdns_config::zonefile::rdata::is_valid_rdata;
 use steerdns_core::authority::answer::worker::UpdateResponse;
 use steerdns_core::authority::snapshot::Snapshot;
 use steerdns_core::authority::update::dynamic::{self, SignedUpdate};
 use steerdns_core::authority::update::limits::UpdateRejection;
 use steerdns_core::authority::update::{self, acme_journal};
+use steerdns_core::base::text::format_list;
+use steerdns_core::base::time::duration_to_millis;
 use steerdns_core::dns::dynamic::draft::RrSetEdit;
 use steerdns_core::dns::dynamic::rrset_write::ChangeAuthor;
 use steerdns_core::dns::wire::edns::{EDE_OTHER, ExtendedError};
@@ -42,7 +43,7 @@ use steerdns_core::dns::wire::query::rcode;
 use steerdns_core::dns::wire::update::UpdateMessage;
 use steerdns_io::admin::backend::AuditActor;
 use steerdns_io::admin::error::{AdminError, AdminErrorKind};
-use steerdns_io::clock::{duration_to_millis, unix_now};
+use steerdns_io::clock::unix_now;
 
 /// The response when a peer does not confirm the change in time. A resolver might query that peer.
 const REPLICATION_FAILED: UpdateResponse = UpdateResponse {

@@ -4,12 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{UpdateService, to_admin_error};
-use steerdns_config::text::wording::{format_count, format_list};
 use steerdns_config::zonefile::rdata::{format_wire_rdata, parse_rtype, type_mnemonic};
 use steerdns_core::authority::dynamic::DynamicZones;
 use steerdns_core::authority::plan::Plan;
 use steerdns_core::authority::snapshot::Snapshot;
 use steerdns_core::base::lock::lock_ignore_poison;
+use steerdns_core::base::text::{format_count, format_list};
+use steerdns_core::base::time::duration_to_millis;
 use steerdns_core::dns::dynamic::draft::RrSetEdit;
 use steerdns_core::dns::dynamic::rrset_write::{ChangeAuthor, RrsetKey, RrsetWrite, RrsetWriter};
 use steerdns_core::dns::wire::name::Name;
@@ -18,7 +19,7 @@ use steerdns_io::admin::backend::AuditContext;
 use steerdns_io::admin::error::AdminError;
 use steerdns_io::admin::requests::RecordQuery;
 use steerdns_io::admin::responses::ListedRecord;
-use steerdns_io::clock::{duration_to_millis, unix_now};
+use steerdns_io::clock::unix_now;
 
 /// Selects the records that a request applies to.
 #[derive(Clone, Debug, Default)]

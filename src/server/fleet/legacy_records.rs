@@ -18,10 +18,11 @@ use serde::{Deserialize, Serialize};
 use super::Fleet;
 use super::records::ReplicationPeer;
 use steerdns_core::base::lock::lock_ignore_poison;
+use steerdns_core::base::time::duration_to_millis;
 use steerdns_core::dns::dynamic::journal_entry::{encode_legacy, parse_legacy};
 use steerdns_core::dns::dynamic::rrset_write::RrsetWrite;
 use steerdns_core::dns::dynamic::sync::PAGE_BYTES;
-use steerdns_io::clock::{duration_to_millis, unix_now};
+use steerdns_io::clock::unix_now;
 
 /// The first bytes of a request.
 pub(super) const REQUEST_PREFIX: &str = "records";

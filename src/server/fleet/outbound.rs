@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::{Fleet, POLL_INTERVAL};
-use steerdns_config::text::wording::format_list;
+use steerdns_core::base::text::format_list;
 use steerdns_core::base::time::CurrentTime;
 use steerdns_core::dns::dynamic::confirmation::REPLICATION_TIMEOUT;
 use steerdns_core::dns::wire::name::Name;

@@ -23,6 +23,7 @@ use crate::journal::committer::CommittedChange;
 use crate::journal::store::ReplicationPolicy;
 use steerdns_core::authority::update::acme_journal::is_acme_challenge;
 use steerdns_core::base::lock::lock_ignore_poison;
+use steerdns_core::base::time::duration_to_millis;
 use steerdns_core::dns::dynamic::catch_up::PeerProgress;
 use steerdns_core::dns::dynamic::confirmation::{ConfirmationStatus, PendingConfirmation};
 use steerdns_core::dns::dynamic::draft::MergeRules;
@@ -32,7 +33,7 @@ use steerdns_core::dns::dynamic::sync::{
 };
 use steerdns_core::dns::wire::name::Name;
 use steerdns_core::fleet::members::FleetMember;
-use steerdns_io::clock::{duration_to_millis, unix_now};
+use steerdns_io::clock::unix_now;
 
 /// The first bytes of a request.
 pub(super) const REQUEST_PREFIX: &str = "sync";

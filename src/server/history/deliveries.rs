@@ -6,12 +6,12 @@ use std::sync::{Arc, Mutex};
 use super::HistoryWriter;
 use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::base::text::format_and_more;
+use steerdns_core::base::time::duration_to_millis;
 use steerdns_core::observability::alert::condition::{AlertKey, sanitize_line};
 use steerdns_core::observability::alert::notification::{Alert, AlertEvent, Notification};
 use steerdns_core::observability::history::entry::{
     AlertRecord, DeliveryOutcome, DeliveryRecord, HistoryEvent,
 };
-use steerdns_io::clock::duration_to_millis;
 use steerdns_io::notifier::{DeliveryCallback, DeliveryError, DeliveryPayload, NotifyDestination};
 
 /// Returns a callback that records in `history` each attempt to deliver an alert to the destination

@@ -25,12 +25,13 @@ use crate::state_writer::StateWriter;
 use crate::stats::ServerStats;
 use steerdns_config::server::ServerConfig;
 use steerdns_core::base::lock::lock_ignore_poison;
+use steerdns_core::base::time::duration_to_millis;
 use steerdns_core::observability::alert::condition::sanitize_line;
 use steerdns_core::observability::alert::message::parse_rfc3339;
 use steerdns_core::observability::alert::notification::AlertEvent;
 use steerdns_core::observability::history::entry::{AlertRecord, AuditSummary, HistoryEntry, HistoryEvent};
 use steerdns_io::admin::events::EventKind;
-use steerdns_io::clock::{duration_to_millis, unix_now};
+use steerdns_io::clock::unix_now;
 use steerdns_io::state::{self, HISTORY_DIR};
 
 /// The maximum number of queued bytes, in addition to as many being written. This holds the outages of about

@@ -15,6 +15,7 @@ use steerdns_config::server::ServerConfig;
 use steerdns_core::authority::publisher::changes::StateChanges;
 use steerdns_core::authority::snapshot::{Snapshot, SnapshotCell};
 use steerdns_core::base::lock::lock_ignore_poison;
+use steerdns_core::base::time::duration_to_millis;
 use steerdns_core::health::target::ProbeSpec;
 use steerdns_core::health::verdict::FailureTimeline;
 use steerdns_core::observability::history::entry::{
@@ -23,7 +24,7 @@ use steerdns_core::observability::history::entry::{
 use steerdns_core::observability::history::outages::OutageTracker;
 use steerdns_core::observability::history::period::ClockReading;
 use steerdns_core::observability::history::traffic_shifts::{TrafficShiftChange, TrafficShiftTracker};
-use steerdns_io::clock::{duration_to_millis, unix_now};
+use steerdns_io::clock::unix_now;
 use steerdns_io::state::MAX_HISTORY_BYTES;
 
 /// The maximum number of queued snapshots, each of which keeps its changed pools in memory. Beyond that, a

@@ -4,9 +4,9 @@ use serde_json::json;
 
 use crate::context::ServerContext;
 use crate::stats::ServerStats;
-use steerdns_config::text::wording::format_count;
 use steerdns_core::authority::publisher::Publisher;
 use steerdns_core::authority::publisher::changes::MembershipEvent;
+use steerdns_core::base::text::format_count;
 use steerdns_io::admin::events::EventKind;
 use steerdns_io::clock::unix_now;
 use steerdns_io::state::{self, MEMBERSHIPS_FILE};

@@ -18,6 +18,7 @@ use steerdns_core::authority::snapshot::{Snapshot, SnapshotCell};
 use steerdns_core::authority::update::acme_journal;
 use steerdns_core::authority::update::limits::UpdateRejection;
 use steerdns_core::base::lock::lock_ignore_poison;
+use steerdns_core::base::time::duration_to_millis;
 use steerdns_core::dns::dynamic::delta::JournalDelta;
 use steerdns_core::dns::dynamic::draft::{JournalDraft, RrSetEdit};
 use steerdns_core::dns::dynamic::journal::{AppliedDelta, RecordJournal};
@@ -25,7 +26,7 @@ use steerdns_core::dns::dynamic::rrset_write::{ChangeAuthor, RrsetWrite};
 use steerdns_core::dns::wire::edns::{EDE_OTHER, ExtendedError};
 use steerdns_core::dns::wire::query::rcode;
 use steerdns_io::admin::backend::AuditActor;
-use steerdns_io::clock::{duration_to_millis, unix_now};
+use steerdns_io::clock::unix_now;
 
 /// The maximum number of queued changes, and of changes that share one disk write.
 const MAX_BATCH_SIZE: usize = 256;

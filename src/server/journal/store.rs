@@ -7,6 +7,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use crate::stats::ServerStats;
 use steerdns_core::base::lock::lock_ignore_poison;
+use steerdns_core::base::time::duration_to_millis;
 use steerdns_core::dns::dynamic::delta::JournalDelta;
 use steerdns_core::dns::dynamic::draft::{
     JournalDraft, MergeRules, build_deletion_delta, find_obsolete_dots,
@@ -14,7 +15,7 @@ use steerdns_core::dns::dynamic::draft::{
 use steerdns_core::dns::dynamic::journal::RecordJournal;
 use steerdns_core::dns::dynamic::replica::DotIssuer;
 use steerdns_core::dns::dynamic::rrset_write::{ChallengeLease, ChangeAuthor, RrsetWrite};
-use steerdns_io::clock::{duration_to_millis, unix_now};
+use steerdns_io::clock::unix_now;
 use steerdns_io::state::{self, JOURNAL_FILE, LegacyChallenge, StoredJournal};
 
 /// The file is compacted once it has this many entries more than twice the journal's last size, so that each

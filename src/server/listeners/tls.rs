@@ -16,9 +16,9 @@ use crate::process::threads::{lower_thread_priority, spawn_dedicated_task, tls_t
 use crate::stats::ServerStats;
 use crate::stats::encrypted::EncryptedStats;
 use steerdns_config::server::https::HttpsConfig;
-use steerdns_config::text::wording::format_count;
 use steerdns_core::authority::answer::worker::{Transport, Worker};
 use steerdns_core::authority::content_steering::{PathwayMode, PathwaySettings};
+use steerdns_core::base::text::format_count;
 use steerdns_core::observability::status::SteeringDrainTiming;
 use steerdns_core::topology::cluster::IpFamily;
 use steerdns_io::clock::unix_now;

@@ -18,13 +18,14 @@ use crate::error::ReplySender;
 use crate::state_writer::StateWriter;
 use crate::stats::ServerStats;
 use steerdns_config::clusters::selectors::resolve_selector;
-use steerdns_config::text::{duration, wording};
+use steerdns_config::text::duration;
 use steerdns_core::authority::impact::clients::{describe_names_losing_answers, find_routes_losing_answers};
 use steerdns_core::authority::impact::estimate::{ClusterEstimate, FailoverEstimate, estimate_failover};
 use steerdns_core::authority::impact::last_resort::find_last_resort_clusters;
 use steerdns_core::authority::plan::ServiceGroup;
 use steerdns_core::authority::publisher::Publisher;
 use steerdns_core::authority::snapshot::Snapshot;
+use steerdns_core::base::text::{format_count, format_list};
 use steerdns_core::base::text::{format_time_span, to_single_line};
 use steerdns_core::health::overrides::{
     ClearScope, MAX_OVERRIDES, MAX_TEXT_CHARS, NodeSelector, OverrideChange, OverrideEvent, OverrideStage,
@@ -229,7 +230,7 @@ pub(crate) fn prepare_change(
                 }
                 None => "until cleared".into(),
             };
-            let count = wording::format_count(count, "node");
+            let count = format_count(count, "node");
             let start = entry.scheduled_start.map_or_else(String::new, |start| {
                 let delay = start.instant.saturating_duration_since(entry.since);
                 format!(
@@ -332,8 +333,8 @@ pub(crate) fn prepare_change(
 fn format_target_list(targets: &[&NodeSelector]) -> String {
     let first: Vec<String> = targets.iter().take(MAX_LISTED_TARGETS).map(ToString::to_string).collect();
     match targets.len().saturating_sub(MAX_LISTED_TARGETS) {
-        0 => wording::format_list(&first, "and"),
-        more => format!("{} and {more} more (see `steerdns overrides`)", wording::format_list(&first, "and")),
+        0 => format_list(&first, "and"),
+        more => format!("{} and {more} more (see `steerdns overrides`)", format_list(&first, "and")),
     }
 }
 
@@ -354,7 +355,7 @@ fn describe_traffic_shift(movers: &str, before: &Snapshot, after: &Snapshot) -> 
         let details = if details.is_empty() { String::new() } else { format!(" ({})", details.join(", ")) };
         format!("{}{details}", inventory.cluster(destination.cluster).key)
     };
-    let format_list = |destinations: &[ClusterEstimate], has_share: bool| {
+    let format_destinations = |destinations: &[ClusterEstimate], has_share: bool| {
         let share = |destination: &ClusterEstimate| {
             has_share.then(|| format!("{:.0}% by address space", destination.share * 100.0))
         };
@@ -364,17 +365,17 @@ fn describe_traffic_shift(movers: &str, before: &Snapshot, after: &Snapshot) -> 
             .map(|destination| format_cluster(destination, share(destination)))
             .collect();
         if destinations.len() > MAX_LISTED_CLUSTERS {
-            entries.push(wording::format_count(destinations.len() - MAX_LISTED_CLUSTERS, "other cluster"));
+            entries.push(format_count(destinations.len() - MAX_LISTED_CLUSTERS, "other cluster"));
         }
         entries.join(", ")
     };
     match (&other_clusters[..], &same_clusters[..]) {
         ([], []) => String::new(),
         ([], same_clusters) => {
-            format!("\n{movers} move to the remaining nodes of {}", format_list(same_clusters, false))
+            format!("\n{movers} move to the remaining nodes of {}", format_destinations(same_clusters, false))
         }
         (other_clusters, _) => {
-            format!("\n{movers} move to {}", format_list(other_clusters, other_clusters.len() > 1))
+            format!("\n{movers} move to {}", format_destinations(other_clusters, other_clusters.len() > 1))
         }
     }
 }
@@ -392,7 +393,7 @@ fn describe_unserved_clients(before: &Snapshot, after: &Snapshot) -> Option<Stri
 fn format_other_services(count: usize) -> String {
     match count {
         1 => String::new(),
-        count => format!(" and {}", wording::format_count(count - 1, "other service")),
+        count => format!(" and {}", format_count(count - 1, "other service")),
     }
 }
 

@@ -8,10 +8,11 @@ use super::{
     MAX_LISTED_CLUSTERS, MAX_LISTED_TARGETS, describe_new_last_resorts, describe_unserved_clients,
     prepare_change,
 };
-use steerdns_config::text::{duration, wording};
+use steerdns_config::text::duration;
 use steerdns_core::authority::impact::estimate::{EstimatedMove, estimate_failover};
 use steerdns_core::authority::publisher::Publisher;
 use steerdns_core::authority::snapshot::Snapshot;
+use steerdns_core::base::text::format_count;
 use steerdns_core::health::overrides::{NodeSelector, OverrideChange, RuntimeOverride};
 use steerdns_core::observability::shares::{ClusterShare, ClusterShareBasis, ClusterShares};
 use steerdns_core::topology::cluster::{ClusterId, Inventory};
@@ -133,8 +134,7 @@ fn describe_remaining_overrides(target: &NodeSelector, after: &Snapshot) -> Opti
         let nodes = cluster.nodes.iter().zip(&pools.overrides);
         count += nodes.filter(|(node, entry)| entry.is_some() && target.matches_node(cluster, node)).count();
     }
-    (count > 0)
-        .then(|| format!("Another override still applies to {}.", wording::format_count(count, "node")))
+    (count > 0).then(|| format!("Another override still applies to {}.", format_count(count, "node")))
 }
 
 /// Predicts which groups of clients are rerouted, from and to which cluster, when the serving state `before`

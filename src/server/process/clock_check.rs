@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crate::stats::ServerStats;
-use steerdns_config::text::wording::format_count;
+use steerdns_core::base::text::format_count;
 use steerdns_io::clock::unix_now;
 use steerdns_io::state;
 

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use crate::stats::ServerStats;
-use steerdns_config::text::wording::format_count;
 use steerdns_core::authority::snapshot::Snapshot;
+use steerdns_core::base::text::format_count;
 use steerdns_core::health::verdict::Verdict;
 
 /// Formats the server's state as one line, such as `serving 2 zones; 35 of 36 targets up`, followed by a

@@ -11,8 +11,9 @@ use tokio::sync::{Notify, mpsc, watch};
 
 use crate::context::{ServerContext, lock_quality};
 use steerdns_core::authority::update::acme_journal;
+use steerdns_core::base::time::duration_to_millis;
 use steerdns_io::admin::error::AdminError;
-use steerdns_io::clock::{duration_to_millis, unix_now};
+use steerdns_io::clock::unix_now;
 
 use self::event_log::{LocalFailureLogger, report_state_changes};
 use crate::config::reload::ConfigReloader;

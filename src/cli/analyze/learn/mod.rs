@@ -22,7 +22,7 @@ use steerdns_config::tables::rtt_log::columns::ColumnSelection;
 use steerdns_config::tables::rtt_log::time::parse_utc_offset;
 use steerdns_config::tables::rtt_log::values::RttUnit;
 use steerdns_config::text::duration;
-use steerdns_config::text::wording::{format_count, format_list};
+use steerdns_core::base::text::{format_count, format_list};
 use steerdns_core::steering::distance::DistanceModel;
 use steerdns_core::steering::learn::{LearnStats, LearnedRttTable, learn_rtt_table};
 use steerdns_core::steering::rules::RttRow;

@@ -7,7 +7,7 @@ use super::unit_check::{AssignedSample, RttMagnitude, UnitChecker, UnitMismatch}
 use steerdns_config::tables::rtt_log::RttLogSample;
 use steerdns_config::tables::rtt_log::time::LogTime;
 use steerdns_config::tables::rtt_log::values::RttUnit;
-use steerdns_config::text::wording::format_count;
+use steerdns_core::base::text::format_count;
 use steerdns_core::steering::learn::samples::SampleCollector;
 use steerdns_core::topology::cluster::{ClusterId, Inventory};
 

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 
 use steerdns_config::tables::rtt_log::LogLineError;
 use steerdns_config::tables::rtt_log::columns::LogField;
-use steerdns_config::text::wording::{closest_match, format_count, format_value};
+use steerdns_config::text::wording::{closest_match, format_value};
+use steerdns_core::base::text::format_count;
 
 /// The number of unknown cluster names that are counted separately.
 const UNKNOWN_CLUSTERS_MAX: usize = 256;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::diagnostic::{Diagnostic, SourceSpan};
 use crate::document::{SpannedValue, TableReader};
-use crate::text::wording::format_list;
+use steerdns_core::base::text::format_list;
 
 /// Maximum number of checks in `of`.
 const MEMBERS_MAX: usize = 16;

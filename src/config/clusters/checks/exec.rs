@@ -2,7 +2,8 @@
 
 use crate::diagnostic::Diagnostic;
 use crate::document::{ConfigValue, TableReader};
-use crate::text::wording::{closest_match, format_list};
+use crate::text::wording::closest_match;
+use steerdns_core::base::text::format_list;
 use steerdns_core::health::check::{EXEC_VARIABLES, ExecCheck};
 
 /// Maximum number of elements in `command`, including the program.

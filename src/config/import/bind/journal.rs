@@ -15,7 +15,8 @@ use crate::import::bind_raw::{self, BindByteReader};
 use crate::import::loader::ImportFileLoader;
 use crate::import::model::ImportedZone;
 use crate::import::zonefile;
-use crate::text::wording::{format_count, format_value};
+use crate::text::wording::format_value;
+use steerdns_core::base::text::format_count;
 use steerdns_core::dns::wire::name::{Name, wire_len};
 use steerdns_core::dns::zone::record::{Record, rtype};
 

@@ -9,7 +9,8 @@ use crate::diagnostic::Diagnostic;
 use crate::import::loader::{ImportFileLoader, matches_glob, resolve_relative_to};
 use crate::import::value::{SourceContent, SourceEntry, SourceValue};
 use crate::import::yaml;
-use crate::text::wording::{format_list, format_value};
+use crate::text::wording::format_value;
+use steerdns_core::base::text::format_list;
 
 /// The octoDNS configuration file, which says where each zone's files are.
 pub(super) struct OctoDnsConfig<'a> {

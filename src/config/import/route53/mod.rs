@@ -20,7 +20,8 @@ use super::summary::attribute_to_name;
 use super::value::{SourceContent, SourceValue};
 use super::yaml;
 use crate::diagnostic::{Diagnostic, has_errors};
-use crate::text::wording::{format_count, format_value};
+use crate::text::wording::format_value;
+use steerdns_core::base::text::format_count;
 use steerdns_core::dns::wire::name::Name;
 
 /// The keys of routing policies. A record that has one is one of several with its name and type.

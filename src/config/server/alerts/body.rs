@@ -3,7 +3,8 @@
 use crate::clusters::checks::expect::parse_json_expectations;
 use crate::diagnostic::Diagnostic;
 use crate::document::{ConfigValue, TableReader};
-use crate::text::wording::{closest_match, format_list, format_value};
+use crate::text::wording::{closest_match, format_value};
+use steerdns_core::base::text::format_list;
 use steerdns_core::observability::alert::message::{PLACEHOLDERS, RAW_JSON_PLACEHOLDERS, WEBHOOK_BODY};
 use steerdns_core::observability::alert::receiver::DeliveryCriteria;
 use steerdns_core::observability::alert::template::{BodyEscaping, MessageTemplate, TemplateError};

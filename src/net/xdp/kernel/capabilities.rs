@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use std::{fs, io, mem, ptr, thread};
 
 use libc::{c_int, pid_t};
-use steerdns_config::text::wording::format_count;
+use steerdns_core::base::text::format_count;
 
 use super::check_syscall;
 
