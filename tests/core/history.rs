@@ -457,6 +457,24 @@ fn each_alert_has_one_row_with_its_notifications_and_its_end() {
 }
 
 #[test]
+fn alert_rows_end_whether_nodes_recover_together_or_one_by_one() {
+    let alert = |event: &str, summary: &str| json!({ "kind": "alert", "alert": "NodeDown", "event": event, "summary": summary });
+    let entries = [
+        (1, alert("fired", "sin: 2 of 3 nodes down")),
+        (2, alert("fired", "node fra-1 (192.0.2.1) in cluster fra is down")),
+        (3, alert("fired", "node fra-2 (192.0.2.2) in cluster fra is down; fra: 2 of 3 nodes down")),
+        (4, alert("resolved", "resolved: sin: 1 node recovered, 1 of 3 still down")),
+        (5, alert("resolved", "resolved: node sin-2 (192.0.2.12) in cluster sin is down")),
+        (6, alert("resolved", "resolved: fra: 2 nodes recovered")),
+    ];
+    let report = IncidentReport::from_logs(&[server_log("ns1", &entries)], &[], period(0, 10));
+    let document = build_report_document(&report, 0);
+    let section = document.sections.iter().find(|section| section.title == "Alerts").unwrap();
+    let resolved: Vec<&str> = section.rows.iter().map(|row| &*row.cells[3]).collect();
+    assert_eq!(resolved, ["08:00:05", "08:00:06", "08:00:06", "08:00:04"]);
+}
+
+#[test]
 fn alert_of_a_fleet_has_one_row_that_names_the_servers_on_which_it_still_fires() {
     let alert = |event: &str, summary: &str| json!({ "kind": "alert", "alert": "ClusterDown", "event": event, "summary": summary });
     let ns1 =

@@ -156,11 +156,22 @@ fn format_details(notification: &Notification) -> String {
     text.trim_end().to_owned()
 }
 
-/// Formats the summary, followed by one line per alert if there are several. Neutralizes anything that chat
+/// Returns whether the notification has one alert, which its summary quotes instead of counting it.
+fn is_stated_by_summary(notification: &Notification) -> bool {
+    let summary = notification.summary.strip_prefix("resolved: ").unwrap_or(&notification.summary);
+    // Either text may be truncated.
+    let quotes = |alert: &Alert| {
+        summary.starts_with(&alert.summary) || alert.summary.starts_with(summary.trim_end_matches('…'))
+    };
+    matches!(&notification.alerts[..], [only] if quotes(only))
+}
+
+/// Formats the summary, followed by one line per alert unless it states the only one. Neutralizes anything that chat
 /// services treat as a mention, a link or code.
 fn format_chat_text(notification: &Notification) -> String {
     let text = match notification.alerts.len() {
-        0 | 1 => notification.summary.clone(),
+        0 => notification.summary.clone(),
+        1 if notification.count > 1 || is_stated_by_summary(notification) => notification.summary.clone(),
         _ => format!("{}\n{}", notification.summary, format_details(notification)),
     };
     // A zero-width space separates `@` from the name.
@@ -228,11 +239,9 @@ pub fn format_email(
     let reminder =
         if notification.event == AlertEvent::Repeated { "Reminder: still firing.\n\n" } else { "" };
     let name = notification.kind.name();
-    let details = match &notification.alerts[..] {
-        [only] if notification.summary.contains(&only.summary) => {
-            format!("Since {}", format_rfc3339(only.since))
-        }
-        _ => format_details(notification),
+    let details = match is_stated_by_summary(notification) {
+        true => format!("Since {}", format_rfc3339(notification.since)),
+        false => format_details(notification),
     };
     let text = format!(
         "{}\n\n{reminder}{details}\n\nAlert: {name}\nFiring in this group: {}\nReported by: {server}\nRunbook: {}\n",
@@ -436,6 +445,13 @@ mod tests {
             assert_eq!(text.matches("sin-1 is down").count(), 1, "{text}");
             assert!(text.contains("Since 2026-11-18T11:06:40.000Z"), "{text}");
         }
+    }
+
+    #[test]
+    fn chat_names_the_node_that_the_summary_only_counts() {
+        let summary = "resolved: sin: 1 node recovered, 1 of 8 still down".into();
+        let input = Notification { summary, ..sample_notification("sin-1 is down", 1, 1) };
+        assert!(format_chat_text(&input).contains("\nsin-1 is down, since "));
     }
 
     #[test]

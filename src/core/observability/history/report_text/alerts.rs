@@ -34,7 +34,7 @@ struct AlertRow<'s> {
 struct AlertTable<'s> {
     rows: Vec<AlertRow<'s>>,
     latest: HashMap<AlertSubject<'s>, usize>,
-    /// The rows that are firing, by subject and server.
+    /// The rows that are firing, by [`scope_of`] their subject and by server.
     firing: HashMap<(AlertSubject<'s>, &'s String), Vec<usize>>,
 }
 
@@ -109,7 +109,7 @@ impl<'s> AlertTable<'s> {
         for server in &entry.servers {
             self.rows[index].servers.insert(server);
             if self.rows[index].firing_on.insert(server) {
-                self.firing.entry((subject, server)).or_default().push(index);
+                self.firing.entry((scope_of(subject), server)).or_default().push(index);
             }
         }
     }
@@ -121,7 +121,15 @@ impl<'s> AlertTable<'s> {
         let is_partial = is_group(subject) && record.summary.contains(" still ");
         let mut ended = Vec::new();
         for server in entry.servers.iter().filter(|_| !is_partial) {
-            for index in self.firing.remove(&(subject, server)).unwrap_or_default() {
+            let Some(firing) = self.firing.get_mut(&(scope_of(subject), server)) else { continue };
+            // Nodes that fail together may recover one by one, and vice versa.
+            let has_ended = |index: &usize| {
+                let fired = subject_of(self.rows[*index].record);
+                fired == subject || is_group(fired) || is_group(subject)
+            };
+            let (resolved, remaining): (Vec<usize>, Vec<usize>) = firing.iter().copied().partition(has_ended);
+            *firing = remaining;
+            for index in resolved {
                 self.rows[index].firing_on.remove(server);
                 ended.push(index);
             }
@@ -130,6 +138,7 @@ impl<'s> AlertTable<'s> {
             ended.push(self.add_row(entry.at, record));
             self.rows[ended[0]].servers.extend(&entry.servers);
         }
+        self.latest.insert(subject, ended[0]);
         ended.into_iter().for_each(|index| self.rows[index].resolved_at = Some(entry.at));
     }
 
@@ -182,6 +191,11 @@ fn subject_of(record: &AlertRecord) -> AlertSubject<'_> {
     let summary = record.summary.strip_prefix("resolved: ").unwrap_or(&record.summary);
     let end = [": ", "; ", " (and "].into_iter().filter_map(|separator| summary.find(separator)).min();
     (&record.alert, &summary[..end.unwrap_or(summary.len())])
+}
+
+/// Reduces a subject to the cluster that it names, if any.
+fn scope_of((alert, subject): AlertSubject<'_>) -> AlertSubject<'_> {
+    (alert, subject.split(' ').skip_while(|word| *word != "cluster").nth(1).unwrap_or(subject))
 }
 
 /// Returns whether the subject is only a cluster or region, as in `sin: 2 of 8 nodes down`.

@@ -117,7 +117,7 @@ impl ReportSectionBuilder<'_> {
 
     /// Builds one row of the incident report's rerouting table for a `group` of traffic shifts (periods in
     /// which clients did not get healthy nodes of their preferred cluster), which must be non-empty and start
-    /// with the earliest.  The duration, shares of traffic,
+    /// with the earliest. The duration, shares of traffic,
     /// countries and latency all describe the group's clients within the report's period.
     fn traffic_shift_row(&self, group: &[&TrafficShift]) -> ReportRow {
         let keys = || group.iter().map(|shift| &shift.key);
