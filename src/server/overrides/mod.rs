@@ -25,8 +25,7 @@ use steerdns_core::authority::impact::last_resort::find_last_resort_clusters;
 use steerdns_core::authority::plan::ServiceGroup;
 use steerdns_core::authority::publisher::Publisher;
 use steerdns_core::authority::snapshot::Snapshot;
-use steerdns_core::base::text::{format_count, format_list};
-use steerdns_core::base::text::{format_time_span, to_single_line};
+use steerdns_core::base::text::{format_count, format_list, format_time_span, to_single_line};
 use steerdns_core::health::overrides::{
     ClearScope, MAX_OVERRIDES, MAX_TEXT_CHARS, NodeSelector, OverrideChange, OverrideEvent, OverrideStage,
     RuntimeOverride, ScheduledStart,
