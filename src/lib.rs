@@ -24,7 +24,7 @@
 //! | `core/health` | health check settings, probe scheduling, up/down state machines, quorum, overrides |
 //! | `core/steering` | routing policies: ranks the clusters for a client by distance, latency and load |
 //! | `core/authority` | `Plan`, `Snapshot` and `Publisher`; query answering, zone transfers, UPDATE, impact analysis |
-//! | `core/observability` | alerts, eviction, status, `explain`, expectations, time series, traffic shares, history and incident reports |
+//! | `core/observability` | events, alerts, eviction, status, `explain`, expectations, time series, traffic shares, history and incident reports |
 //! | `core/fleet` | what a fleet member decides: membership, replication of commands, who notifies; the phases of startup and handover |
 //! | `config` | parses and validates TOML and zone files; imports from other nameservers |
 //! | `net` | DNS transports: UDP, XDP, TCP, TLS, HTTPS and QUIC |

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::history::HistoryWriter;
 use crate::removal_guard::OperatorConfirmation;
@@ -13,6 +13,7 @@ use crate::state_writer::StateWriter;
 use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_io::admin::backend::{AuditActor, AuditContext};
 use steerdns_io::admin::error::AdminError;
+use steerdns_io::admin::responses::ChangeOutcome;
 use steerdns_io::admin::token_auth::AuthFailureReport;
 use steerdns_io::clock::unix_now;
 use steerdns_io::state::{self, AUDIT_FILE};
@@ -58,8 +59,11 @@ impl AuditLog {
         request: &Value,
         result: &Result<String, String>,
     ) {
-        let entry = actor.audit_entry(unix_now(), action, request, result);
-        self.history_writer.record_audit_entry(&entry);
+        self.append_blocking(&actor.audit_entry(unix_now(), action, request, result));
+    }
+
+    fn append_blocking(&self, entry: &Value) {
+        self.history_writer.record_audit_entry(entry);
         {
             let mut pending = lock_ignore_poison(&self.pending.entries);
             pending.push_back(entry.clone());
@@ -108,6 +112,23 @@ impl AuditLog {
         result
     }
 
+    /// Like [`AuditLog::record_change`], but also records the resolved parameters.
+    pub(crate) async fn record_outcome(
+        self: &Arc<AuditLog>,
+        action: &'static str,
+        audit: AuditContext,
+        result: Result<ChangeOutcome, AdminError>,
+    ) -> Result<ChangeOutcome, AdminError> {
+        let message = result.as_ref().map(|change| change.outcome.clone()).map_err(ToString::to_string);
+        let mut entry = audit.actor.audit_entry(unix_now(), action, &audit.params, &message);
+        if let Ok(ChangeOutcome { resolved: Some(resolved), .. }) = &result {
+            entry["resolved"] = json!(resolved);
+        }
+        let audit_log = Arc::clone(self);
+        let _ = tokio::task::spawn_blocking(move || audit_log.append_blocking(&entry)).await;
+        result
+    }
+
     /// Reports requests with invalid admin API tokens in the server log and the audit log. `misuse` has the
     /// client's address, the number of attempts, and the role that the last request required.
     pub(crate) fn record_invalid_tokens(self: &Arc<AuditLog>, misuse: AuthFailureReport) {
@@ -131,8 +152,7 @@ impl AuditLog {
             message += "; further attempts from this address are logged at most once every 6 seconds";
         }
         tracing::warn!(target: "steerdns::server::clerk", %from, "{message}");
-        let actor =
-            AuditActor { name: "unknown".into(), origin: from.to_canonical().to_string(), token_name: None };
+        let actor = AuditActor::new("unknown".into(), from.to_canonical().to_string());
         let audit_log = Arc::clone(self);
         tokio::task::spawn_blocking(move || {
             audit_log.record_blocking("token", &actor, &Value::Null, &Err(message))

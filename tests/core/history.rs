@@ -10,7 +10,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use serde_json::{Value, json};
 use steerdns_core::authority::impact::displaced::DisplacementReason;
 use steerdns_core::health::verdict::{FailureCause, ProbeResult};
-use steerdns_core::observability::history::entry::{HistoryEntry, HistoryEvent, TargetOutage};
+use steerdns_core::observability::history::entry::{HistoryEntry, HistoryEvent, StoredEvent, TargetOutage};
 use steerdns_core::observability::history::outages::OutageTracker;
 use steerdns_core::observability::history::period::{ClockReading, ReportPeriod};
 use steerdns_core::observability::history::report::IncidentReport;
@@ -624,8 +624,8 @@ fn report_has_five_summary_lines_one_chart_and_one_row_for_brief_moves() {
 }
 
 fn entry_line(ms: u64, message: &str) -> Vec<u8> {
-    HistoryEntry { ms, event: HistoryEvent::Event { event_kind: "drill".into(), what: message.into() } }
-        .to_json_line()
+    let event = StoredEvent { kind: "drill".into(), message: message.into(), details: None };
+    HistoryEntry { ms, event: HistoryEvent::Event(event.into()) }.to_json_line()
 }
 
 /// Appends `lines` to the history in `directory`, as if `days` days from now.

@@ -30,6 +30,8 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
             &["authority::update"],
             &["observability::shares"],
             &["observability::alert", "observability::explain"],
+            &["observability::event"],
+            &["observability::legacy"],
             &[
                 "observability::eviction",
                 "observability::expectation",

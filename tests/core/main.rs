@@ -38,6 +38,7 @@ mod drained_removal;
 mod drill;
 mod dynamic;
 mod editions;
+mod events;
 mod eviction;
 mod explain_consistency;
 mod failback;

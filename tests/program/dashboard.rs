@@ -14,6 +14,7 @@ use crate::support::fixture::{
 use crate::support::server_process::{ServerProcess, wait_until};
 use serde_json::{Value, json};
 use steerdns_core::authority::impact::coverage_map::{ClusterCoverage, CoverageMap, UnusedReason};
+use steerdns_core::observability::explain::{AnswerExplanation, ExplainedCluster, ExplainedNode};
 use steerdns_core::observability::status::ServerStatus;
 use steerdns_io::admin::dashboard::{CSP, DashboardData, DashboardParams, render_dashboard};
 
@@ -153,11 +154,34 @@ fn untrusted_text_is_html_escaped() {
         timestamp: payload.into(),
         has_operate_token: true,
     };
-    let node = json!({ "node": payload, "address": payload, "verdict": payload, "age_s": 1, "cause": payload, "pinned": payload });
-    let explanation = json!({
-        "service": payload, "family": payload, "client": payload, "place": payload, "known": [payload], "rule": payload, "cluster": payload, "reason": payload,
-        "answer": [payload], "list": [{ "cluster": payload, "standing": payload, "why": payload, "nodes": [node] }],
-    });
+    let text = || payload.to_owned();
+    let node = ExplainedNode {
+        node: text(),
+        address: text(),
+        verdict: payload,
+        cause: text(),
+        pinned: text(),
+        ..Default::default()
+    };
+    let cluster = ExplainedCluster {
+        cluster: text(),
+        pool_status: payload,
+        why: text(),
+        nodes: vec![node],
+        ..Default::default()
+    };
+    let explanation = AnswerExplanation {
+        service: text(),
+        family: payload,
+        client: text(),
+        place: text(),
+        source_data: vec![text()],
+        rule: text(),
+        cluster: Some(text()),
+        reason: payload,
+        list: vec![cluster],
+        ..Default::default()
+    };
     for explanation in [Ok(explanation), Err(payload.into())] {
         let mut data = view(explanation);
         // The overview, the cluster's detail view, and filters that match nothing.
@@ -297,12 +321,14 @@ fn simultaneous_events_of_a_cluster_are_merged() {
     let verdict = |id: u64, node: &str, check: &str, to: &str| {
         let (from, cause) = if to == "down" { ("suspect", "connect: refused") } else { ("down", "") };
         json!({
-            "id": id, "kind": "verdict", "cluster": "sin", "node": node, "check": check, "from": from, "to": to, "cause": cause,
+            "id": id, "kind": "verdict", "cluster": "sin", "node": node, "address": "192.0.2.11", "check": check, "from": from, "to": to, "cause": cause,
             "what": format!("sin/{node} 192.0.2.11 by {check}: {from} -> {to}"),
         })
     };
-    let alert =
-        json!({ "id": 1_003, "kind": "alert", "alert": "ClusterDown", "what": "sin has no IPv4 address up" });
+    let alert = json!({
+        "id": 1_003, "kind": "alert", "alert": "ClusterDown", "event": "fired", "severity": "critical", "group": "sin", "count": 1,
+        "what": "sin has no IPv4 address up",
+    });
     let events = vec![
         verdict(1_000, "sin-1", "edge", "down"),
         verdict(1_001, "sin-1", "ingest", "down"),
@@ -351,7 +377,10 @@ fn healthy_cluster_without_clients_shows_the_reason() {
 fn events_show_actor_and_reason_and_do_not_wrap_at_arrows() {
     let events = vec![
         json!({ "kind": "verdict", "what": "sin/sin-1: suspect -> down", "from": "suspect", "to": "down" }),
-        json!({ "kind": "override", "what": "override applied: sin/sin-1 drain", "who": "ana", "why": "new disk" }),
+        json!({
+            "kind": "override", "what": "override applied: sin/sin-1 drain", "target": "sin/sin-1", "verdict": "drain", "became": "given",
+            "who": "ana", "why": "new disk",
+        }),
     ];
     let page = render_dashboard(&DashboardData { events, ..empty_view() }).into_string();
     assert!(page.contains("suspect\u{a0}→\u{a0}down"));
@@ -360,11 +389,20 @@ fn events_show_actor_and_reason_and_do_not_wrap_at_arrows() {
 
 #[test]
 fn explanation_starts_with_the_best_cluster_if_it_is_down() {
-    let render = |pool_status: &str| {
-        let list =
-            json!([{ "cluster": "sin", "standing": pool_status }, { "cluster": "fra", "standing": "up" }]);
-        let explanation =
-            json!({ "service": "play.", "family": "A", "cluster": "fra", "reason": "load", "list": list });
+    let render = |pool_status: &'static str| {
+        let list = [("sin", pool_status), ("fra", "up")].map(|(cluster, pool_status)| ExplainedCluster {
+            cluster: cluster.into(),
+            pool_status,
+            ..Default::default()
+        });
+        let explanation = AnswerExplanation {
+            service: "play.".into(),
+            family: "A",
+            cluster: Some("fra".into()),
+            reason: "load",
+            list: list.into(),
+            ..Default::default()
+        };
         render_dashboard(&DashboardData { explanation: Some(Ok(explanation)), ..empty_view() }).into_string()
     };
     assert!(

@@ -49,6 +49,7 @@ mod redaction;
 mod rejected_updates;
 mod reload;
 mod restarts;
+mod reworded_replies;
 mod segment_mismatch;
 mod series;
 mod startup;

@@ -84,7 +84,9 @@ impl ExplainArgs {
         if self.down.is_empty() && !self.offline {
             match self.server.get(&format!("/explain?{}", request.to_query_string())) {
                 Ok(reply) => return Ok(reply),
-                Err(ControlError::Rejected(message)) => return Err(message),
+                Err(ControlError::Rejected(message) | ControlError::Unconfirmed(message)) => {
+                    return Err(message);
+                }
                 // A server may be running that this user cannot access. Its answer could differ from one
                 // based on the configuration.
                 Err(ControlError::PermissionDenied(message)) => {

@@ -5,16 +5,15 @@ use std::net::IpAddr;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use serde_json::json;
-
 use super::drain_wait::{AwaitedOverride, BrowserCaches, wait_until_safe_to_stop};
 use super::overrides::{SetOverrideArgs, format_override};
-use crate::cli::support::control_client::{ControlClient, extract_outcome};
+use crate::cli::support::control_client::{ControlClient, parse_reply};
 use crate::cli::{encode_query, report_failure};
 use steerdns_config::text::duration::parse_duration;
 use steerdns_core::health::overrides::NodeSelector;
-use steerdns_core::observability::alert::message::humanize_rfc3339;
+use steerdns_core::observability::legacy;
 use steerdns_core::observability::status::{OverrideStatus, ServerStatus, TargetStatus};
+use steerdns_io::admin::responses::ChangeOutcome;
 
 /// By how many seconds an override's reported duration may differ from the requested one, because of rounding
 /// and propagation through a fleet.
@@ -86,19 +85,22 @@ impl DrainArgs {
             .into_iter()
             .find(|entry| entry.fleet == is_in_fleet && self.is_satisfied_by(entry));
         if let Some(entry) = existing {
-            let line = format_override(&json!(OverrideStatus { progress: None, ..entry.clone() }));
+            let line = format_override(&OverrideStatus { progress: None, ..entry.clone() });
             change.print_message(&format!("keeping the existing override: {}", line.trim_end()));
             return Ok(entry);
         }
         let reply = self.set.request_override(target, verdict)?;
         change.print_outcome(&reply);
-        // The first line starts with the resolved target, and includes the start of a scheduled override.
-        let outcome = extract_outcome(&reply);
-        let summary = outcome.lines().next().unwrap_or_default();
-        let resolved = summary.split_once(" (").map_or(target, |(resolved, _)| resolved);
-        let has_requested_start = |entry: &OverrideStatus| match &entry.begins {
-            Some(start) => summary.contains(&humanize_rfc3339(start)),
-            None => self.set.at.is_none(),
+        let ChangeOutcome { outcome, resolved: parameters } = parse_reply(&reply)?;
+        let resolved = match &parameters {
+            Some(parameters) => parameters.target.as_deref(),
+            None => legacy::parse_override_target(&outcome),
+        };
+        let resolved = resolved.unwrap_or(target);
+        let has_requested_start = |entry: &OverrideStatus| match (&parameters, &entry.begins) {
+            (Some(parameters), start) => parameters.begins == *start,
+            (None, Some(start)) => legacy::has_override_start(&outcome, start),
+            (None, None) => self.set.at.is_none(),
         };
         let entries = fetch_overrides(server, resolved, verdict)?.into_iter().filter(has_requested_start);
         match entries.max_by_key(|entry| entry.fleet) {

@@ -2,10 +2,9 @@
 
 use std::process::ExitCode;
 
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::change_args::ChangeArgs;
-use crate::cli::monitor::status_text::{json_array, json_str};
 use crate::cli::support::offline_change::{AttributionArgs, OfflineOutcome, StateDirAccess};
 use crate::cli::support::table::{format_age, format_table};
 use crate::cli::{ConfigArgs, print_stdout, report_failure};
@@ -13,6 +12,7 @@ use steerdns_config::server::ServerConfig;
 use steerdns_config::text::wording::invalid_key_reason;
 use steerdns_core::base::text::format_count;
 use steerdns_core::observability::alert::git_sync::short_commit_id;
+use steerdns_core::observability::status::{NameserverStatus, ServerStatus};
 use steerdns_io::admin::requests::RemoveServerRequest;
 use steerdns_io::fleet::credentials::FleetCredentials;
 use steerdns_io::load;
@@ -300,91 +300,70 @@ fn fleet_config_hint(
 
 /// Formats the `fleet` part of the `/status` reply: whether the fleet's nameservers agree on their
 /// configuration and state, and one line for each server.
-pub(crate) fn format_fleet_status(status: &Value, use_color: bool) -> String {
-    let fleet = &status["fleet"];
-    if fleet.is_null() {
+pub(crate) fn format_fleet_status(status: &ServerStatus, use_color: bool) -> String {
+    let Some(fleet) = status.parse_fleet() else {
         return "this nameserver is not a member of a fleet; see `steerdns fleet --help`\n".into();
+    };
+    if let Some(reason) = &fleet.outside {
+        return format!(
+            "{} has been running standalone since {}: {reason}\n",
+            fleet.server, fleet.outside_since
+        );
     }
-    if let Some(reason) = fleet["outside"].as_str() {
-        let (server, since) = (json_str(fleet, "server"), json_str(fleet, "outside_since"));
-        return format!("{server} has been running standalone since {since}: {reason}\n");
-    }
-    let servers = json_array(fleet, "servers");
+    let servers = &fleet.servers;
     let mut rows = vec![
         ["nameserver", "region", "status", "changes", "commit", "config", "geoip", "clock offset", "version"]
             .map(str::to_owned)
             .to_vec(),
     ];
-    let local = servers.first().cloned().unwrap_or_default();
-    let has_other_records = |server: &Value| server["heard"] == true && server["records"] != local["records"];
-    let local_overrides = |server: &Value| server["local_overrides"].as_u64().unwrap_or_default() as usize;
-    for server in servers {
-        let reachability = match (server["heard"].as_bool(), server["heard_s_ago"].as_u64()) {
-            (Some(true), _) => "up".to_owned(),
-            (_, Some(seconds)) => format!("unreachable for {}", format_age(seconds)),
-            _ => "never seen".into(),
-        };
-        let changes = match server["lacks"].as_u64() {
-            Some(0) if has_other_records(server) => "records differ".to_owned(),
-            Some(0) if local_overrides(server) > 0 => format_count(local_overrides(server), "local override"),
-            Some(0) => "in sync".to_owned(),
-            Some(count) => format!("{count} behind"),
-            None => String::new(),
-        };
-        let same = |key: &str| if server[key] == local[key] { "same" } else { "differs" }.to_owned();
-        let config = match server["edition"].as_u64() {
-            Some(edition @ 1..) if server["edition"] != local["edition"] => {
-                format!("differs (edition {edition})")
-            }
-            _ => same("files"),
-        };
-        let clock_offset_secs = server["clock_ahead_s"].as_f64().unwrap_or_default();
-        rows.push(vec![
-            json_str(server, "server").into(),
-            json_str(server, "region").into(),
-            reachability,
-            changes,
-            short_commit_id(json_str(server, "commit")).into(),
-            config,
-            same("geoip"),
-            format!("{clock_offset_secs:+.1}s"),
-            json_str(server, "version").into(),
-        ]);
-    }
-    let lagging = servers.iter().filter(|server| server["heard"] == true && server["lacks"] != 0).count();
-    let unreachable = servers.iter().filter(|server| server["heard"] != true).count();
-    let mut differ: Vec<&str> = json_array(fleet, "differ").iter().filter_map(Value::as_str).collect();
-    if servers.len() > 1 && servers.iter().any(|server| local_overrides(server) > 0) {
-        differ.push("local overrides");
-    }
+    rows.extend(servers.iter().map(|server| nameserver_row(server, &servers[0])));
+    let lagging = servers.iter().filter(|server| server.heard && server.lacks > 0).count();
+    let unreachable = servers.iter().filter(|server| !server.heard).count();
     let nameservers = format_count(servers.len(), "nameserver");
-    let differences = differ.iter().copied().map(difference_label).collect::<Vec<_>>().join(", ");
-    let headline = match (fleet["alone"].as_bool(), lagging, unreachable, &differ[..]) {
-        (Some(true), ..) if servers.len() > 1 => {
+    let differences = fleet.describe_differences().join(", ");
+    let headline = match (lagging, unreachable) {
+        _ if fleet.alone && servers.len() > 1 => {
             "this nameserver cannot reach any other fleet member and is operating independently".into()
         }
-        (_, 0, 0, []) => format!("the fleet is in sync ({nameservers})"),
-        (_, 0, 0, differ) if differ.contains(&"records") => {
+        (0, 0) if differences.is_empty() => format!("the fleet is in sync ({nameservers})"),
+        (0, 0) if fleet.differ.iter().any(|aspect| aspect == "records") => {
             format!("the fleet ({nameservers}) is inconsistent, with differences in {differences}")
         }
-        (_, 0, 0, _) => {
-            format!("replication is up to date on {nameservers}, but they differ in {differences}")
-        }
-        (_, 0, unreachable, _) => format!("{unreachable} of {} nameservers cannot be reached", servers.len()),
-        (_, lagging, ..) => format!("replication is behind on {lagging} of {} nameservers", servers.len()),
+        (0, 0) => format!("replication is up to date on {nameservers}, but they differ in {differences}"),
+        (0, _) => format!("{unreachable} of {} nameservers cannot be reached", servers.len()),
+        _ => format!("replication is behind on {lagging} of {} nameservers", servers.len()),
     };
     let table: String = format_table(&rows, use_color).iter().map(|line| format!("  {line}\n")).collect();
     format!("{headline}\n\n{table}")
 }
 
-/// Returns the display name for an `aspect` in which the servers of a fleet disagree, as listed under
-/// `differ` in the fleet status. For example, `files` becomes "configuration".
-fn difference_label(aspect: &str) -> &str {
-    match aspect {
-        "files" => "configuration",
-        "databases" => "GeoIP databases",
-        "verdicts" => "health status",
-        "records" => "dynamic records",
-        other => other,
-    }
+/// Returns the table row that compares `server` with `local`, the nameserver that reported the status.
+fn nameserver_row(server: &NameserverStatus, local: &NameserverStatus) -> Vec<String> {
+    let reachability = match (server.heard, server.heard_s_ago) {
+        (true, _) => "up".to_owned(),
+        (_, Some(seconds)) => format!("unreachable for {}", format_age(seconds)),
+        _ => "never seen".into(),
+    };
+    let changes = match server.lacks {
+        0 if server.heard && server.records != local.records => "records differ".to_owned(),
+        0 if server.local_overrides > 0 => format_count(server.local_overrides, "local override"),
+        0 => "in sync".to_owned(),
+        count => format!("{count} behind"),
+    };
+    let compare = |theirs: &str, ours: &str| if theirs == ours { "same" } else { "differs" }.to_owned();
+    let config = match server.edition {
+        edition @ 1.. if edition != local.edition => format!("differs (edition {edition})"),
+        _ => compare(&server.files, &local.files),
+    };
+    vec![
+        server.server.clone(),
+        server.region.clone(),
+        reachability,
+        changes,
+        short_commit_id(server.commit.as_deref().unwrap_or_default()).into(),
+        config,
+        compare(&server.geoip, &local.geoip),
+        format!("{:+.1}s", server.clock_ahead_s),
+        server.version.clone(),
+    ]
 }

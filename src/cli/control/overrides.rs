@@ -8,15 +8,14 @@ use std::time::Duration;
 use serde_json::Value;
 
 use super::change_args::ChangeArgs;
-use crate::cli::support::control_client::{ControlClient, ControlError};
+use crate::cli::support::control_client::{ControlClient, ControlError, parse_reply};
 use crate::cli::support::table::format_age;
 use crate::cli::{print_stdout, report_failure};
 use steerdns_config::text::duration;
 use steerdns_core::base::text::format_time_span;
 use steerdns_core::observability::alert::message::humanize_rfc3339;
-use steerdns_core::observability::status::DrainProgress;
+use steerdns_core::observability::status::OverrideStatus;
 use steerdns_io::admin::requests::{ClearOverrideRequest, OverrideRequest};
-use steerdns_server::overrides::{CONFIRMATION_HINT, format_time_remaining};
 
 /// Sets an override.
 #[derive(Debug, clap::Args)]
@@ -85,10 +84,7 @@ impl SetOverrideArgs {
             yes: self.yes,
         };
         let mut outcome = self.change.post("/overrides", &request);
-        // The released admin API reports this case as a plain 409, like other conflicts, so only the text
-        // identifies it.
-        if let Err(ControlError::Rejected(message)) = &outcome
-            && message.trim_end().ends_with(CONFIRMATION_HINT)
+        if let Err(ControlError::Unconfirmed(message)) = &outcome
             && prompt_for_confirmation(message)
         {
             request.yes = true;
@@ -174,12 +170,18 @@ impl ListOverridesArgs {
     /// Prints the running server's health overrides (nodes that an operator forced to `drain`, `down` or
     /// `up`) as text, JSON or TOML.
     pub(crate) fn run(self) -> ExitCode {
-        let overrides = match self.server.get_json("/overrides") {
-            Ok(overrides) => overrides.as_array().cloned().unwrap_or_default(),
-            Err(message) => return report_failure(message),
-        };
-        print_stdout(match self.format {
-            OverridesFormat::Json => serde_json::to_string_pretty(&overrides).unwrap_or_default() + "\n",
+        match self.format_overrides() {
+            Ok(output) => print_stdout(output),
+            Err(message) => report_failure(message),
+        }
+    }
+
+    fn format_overrides(&self) -> Result<String, String> {
+        let reply = self.server.get("/overrides")?;
+        let overrides: Vec<OverrideStatus> = parse_reply(&reply)?;
+        Ok(match self.format {
+            // The server may send keys that this release does not know.
+            OverridesFormat::Json => format!("{:#}\n", parse_reply::<Value>(&reply)?),
             OverridesFormat::Text if overrides.is_empty() => "no overrides\n".into(),
             OverridesFormat::Text => overrides.iter().map(format_override).collect(),
             OverridesFormat::Toml => export_as_toml(&overrides),
@@ -189,9 +191,8 @@ impl ListOverridesArgs {
 
 /// Formats one health override from the server's `/overrides` reply as a line: the nodes, the state forced on
 /// them, for how long, who set it and why, and what remains before the nodes can be stopped.
-pub(crate) fn format_override(entry: &Value) -> String {
-    let text = |key: &str| entry[key].as_str().unwrap_or_default();
-    let end = match (scheduled_start(entry), entry["ends_in_s"].as_u64()) {
+pub(crate) fn format_override(entry: &OverrideStatus) -> String {
+    let end = match (scheduled_start(entry), entry.ends_in_s) {
         (Some((starts_in_secs, _)), Some(seconds)) => {
             format!("for {}", format_age(seconds.saturating_sub(starts_in_secs)))
         }
@@ -201,16 +202,18 @@ pub(crate) fn format_override(entry: &Value) -> String {
     let start = scheduled_start(entry).map_or_else(String::new, |(starts_in_secs, start_time)| {
         format!("starts at {start_time} (in {}), ", format_time_span(Duration::from_secs(starts_in_secs)))
     });
-    let nodes = match entry["nodes"].as_array().map_or(0, Vec::len) {
+    let nodes = match entry.nodes.len() {
         1 => "1 node".into(),
         count => format!("{count} nodes"),
     };
-    let (target, verdict, who, why) = (text("target"), text("verdict"), text("who"), text("why"));
+    let OverrideStatus { target, verdict, who, why, .. } = entry;
     let unsaved_note =
-        if entry["kept"] == false { " (not yet saved to disk; a restart would discard it)" } else { "" };
-    let scope = if entry["fleet"] == true { ", fleet-wide" } else { "" };
-    let progress = serde_json::from_value::<DrainProgress>(entry["progress"].clone())
-        .map_or_else(|_| String::new(), |progress| format!(" ({})", progress.describe(format_age)));
+        if entry.is_persisted { "" } else { " (not yet saved to disk; a restart would discard it)" };
+    let scope = if entry.fleet { ", fleet-wide" } else { "" };
+    let progress = entry
+        .progress
+        .as_ref()
+        .map_or_else(String::new, |progress| format!(" ({})", progress.describe(format_age)));
     format!(
         "{target}  {verdict}  {start}{end}, {nodes}{scope}, set by {who}: {why}{progress}{unsaved_note}\n"
     )
@@ -218,8 +221,8 @@ pub(crate) fn format_override(entry: &Value) -> String {
 
 /// Returns the seconds until the health override `entry`, from the server's `/overrides` reply, takes effect,
 /// and its formatted start time. Returns `None` if it is not scheduled for later.
-fn scheduled_start(entry: &Value) -> Option<(u64, String)> {
-    Some((entry["begins_in_s"].as_u64()?, humanize_rfc3339(entry["begins"].as_str()?)))
+fn scheduled_start(entry: &OverrideStatus) -> Option<(u64, String)> {
+    Some((entry.begins_in_s?, humanize_rfc3339(entry.begins.as_deref()?)))
 }
 
 /// Formats the server's health overrides (forced `drain`, `down` or `up` states) as clusters.toml keys,
@@ -228,40 +231,40 @@ fn scheduled_start(entry: &Value) -> Option<(u64, String)> {
 /// In that file, a node's override takes precedence over its cluster's, whichever is newer. So only the
 /// newest override of each node is written, and a node that already has a configured override gets its own
 /// line.
-fn export_as_toml(overrides: &[Value]) -> String {
+fn export_as_toml(overrides: &[OverrideStatus]) -> String {
     let mut seen = HashSet::new();
     let mut out = String::new();
     for entry in overrides.iter().rev() {
+        let OverrideStatus { target, verdict, who, why, .. } = entry;
         if let Some((_, start_time)) = scheduled_start(entry) {
-            let [verdict, target] = ["verdict", "target"].map(|key| entry[key].as_str().unwrap_or_default());
             out += &format!(
                 "# skipped `{verdict} {target}`, which starts at {start_time}: overrides in the \
                  configuration cannot be scheduled\n"
             );
             continue;
         }
-        let node_list = |key: &str| entry[key].as_array().into_iter().flatten().filter_map(Value::as_str);
-        let new_nodes: Vec<(&str, &str)> = node_list("nodes")
+        let new_nodes: Vec<(&str, &str)> = entry
+            .nodes
+            .iter()
             .filter(|node| seen.insert(*node))
             .filter_map(|node| node.split_once('/'))
             .collect();
         let Some((cluster, _)) = new_nodes.first() else { continue };
-        let text = |key: &str| entry[key].as_str().unwrap_or_default();
         // A JSON string is also a valid TOML string, because TOML supports all JSON escapes.
-        let why = Value::from(format!("{} ({})", text("why"), text("who")));
-        let line = format!("override = {{ verdict = \"{}\", why = {why} }}\n", text("verdict"));
-        if let Some(seconds) = entry["ends_in_s"].as_u64() {
+        let why = Value::from(format!("{why} ({who})"));
+        let line = format!("override = {{ verdict = \"{verdict}\", why = {why} }}\n");
+        if let Some(seconds) = entry.ends_in_s {
             let remaining = duration::format_duration(Duration::from_secs(seconds));
             out += &format!(
                 "# this override expires in {remaining}, but will be permanent if you add it to the \
                  configuration\n"
             );
         }
-        let is_cluster_wide = !text("target").contains(['/', ':', '*']);
+        let is_cluster_wide = !target.contains(['/', ':', '*']);
         if is_cluster_wide {
             out += &format!("# in [cluster.{cluster}]:\n{line}");
         }
-        let configured: HashSet<&str> = node_list("in_files").collect();
+        let configured: HashSet<&str> = entry.in_files.iter().map(String::as_str).collect();
         for (cluster, node) in new_nodes {
             if !is_cluster_wide || configured.contains(&*format!("{cluster}/{node}")) {
                 out += &format!("# in [cluster.{cluster}.node], add this key to node `{node}`:\n{line}");

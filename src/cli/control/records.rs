@@ -96,7 +96,11 @@ impl RecordsArgs {
     fn fetch_records(&self) -> Result<Vec<ListedRecord>, String> {
         match self.server.get(&format!("/records?{}", to_query_string(&self.record_query()))) {
             Ok(reply) => parse_reply(&reply),
-            Err(ControlError::Rejected(message) | ControlError::PermissionDenied(message)) => Err(message),
+            Err(
+                ControlError::Rejected(message)
+                | ControlError::Unconfirmed(message)
+                | ControlError::PermissionDenied(message),
+            ) => Err(message),
             Err(ControlError::Unreachable(message)) => {
                 let (server, plan) =
                     load::load_without_geo_data(self.server.config_path()?).ok_or(message)?;

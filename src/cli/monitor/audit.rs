@@ -54,7 +54,11 @@ impl AuditArgs {
             Ok(reply) => {
                 serde_json::from_str(&reply).map_err(|_| "invalid JSON response from the server".into())
             }
-            Err(ControlError::Rejected(message) | ControlError::PermissionDenied(message)) => Err(message),
+            Err(
+                ControlError::Rejected(message)
+                | ControlError::Unconfirmed(message)
+                | ControlError::PermissionDenied(message),
+            ) => Err(message),
             Err(ControlError::Unreachable(_)) => {
                 let server = load::read_server_config(self.server.config_path()?).map_err(|diagnostics| {
                     render::render_diagnostics(&diagnostics, render::DiagnosticFormat::Full)

@@ -1,7 +1,7 @@
 //! `steerdns report`: generates an incident report from the history.
 #![allow(clippy::disallowed_methods)] // I/O layer: reads files.
 
-use std::collections::HashSet;
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
@@ -164,19 +164,17 @@ impl HistoryCollection {
         // The audit log is on disk before a command returns, so it may have changes that the history lost.
         let audit = state::read_audit_entries(&server.state, usize::MAX);
         let audit = audit.map_err(|error| format!("cannot read the audit log: {error}"))?;
-        let recorded = log.entries.iter().filter(|entry| matches!(entry.event, HistoryEvent::Change(_)));
-        let recorded: HashSet<Vec<u8>> = recorded.map(HistoryEntry::to_json_line).collect();
-        let changes = audit.iter().filter_map(|change| {
-            let time_ms = duration_to_millis(parse_rfc3339(change["at"].as_str()?)?);
-            Some(HistoryEntry {
-                ms: time_ms,
-                event: HistoryEvent::Change(AuditSummary::from_audit_entry(change)?.into()),
-            })
+        let recorded = log.entries.iter().filter_map(|entry| match &entry.event {
+            HistoryEvent::Change(change) => Some((entry.ms, change.without_details())),
+            _ => None,
         });
-        log.entries.extend(
-            changes
-                .filter(|entry| self.period.contains(entry.ms) && !recorded.contains(&entry.to_json_line())),
-        );
+        let recorded: BTreeSet<(u64, AuditSummary)> = recorded.collect();
+        log.entries.extend(audit.iter().filter_map(|entry| {
+            let ms = duration_to_millis(parse_rfc3339(entry["at"].as_str()?)?);
+            let change = AuditSummary::from_audit_entry(entry)?;
+            let is_missing = self.period.contains(ms) && !recorded.contains(&(ms, change.without_details()));
+            is_missing.then(|| HistoryEntry { ms, event: HistoryEvent::Change(change.into()) })
+        }));
         self.logs.push(log);
         Ok(())
     }

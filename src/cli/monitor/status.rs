@@ -3,8 +3,6 @@
 use std::io::{self, IsTerminal};
 use std::process::ExitCode;
 
-use serde_json::json;
-
 use super::status_check::PluginState;
 use crate::cli::support::control_client::{ControlClient, parse_reply};
 use crate::cli::support::table::{format_age, format_table, is_color_enabled};
@@ -105,7 +103,7 @@ fn format_status(status: &status::ServerStatus, use_color: bool) -> String {
         let share = cluster.share.map(|share| share.to_string()).unwrap_or_default();
         vec![cluster.cluster.to_string(), region, format!("{up}/{all} up"), share, rest]
     });
-    let overrides = status.overrides.iter().map(|entry| vec![overrides::format_override(&json!(entry))]);
+    let overrides = status.overrides.iter().map(|entry| vec![overrides::format_override(entry)]);
     for (title, rows) in [
         ("problems", status_text::problem_rows(status)),
         ("nodes with problems or overrides", status_text::problem_node_rows(status)),

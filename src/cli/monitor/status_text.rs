@@ -24,11 +24,6 @@ pub(crate) fn json_str<'v>(json: &'v Value, key: &str) -> &'v str {
     json[key].as_str().unwrap_or_default()
 }
 
-/// Returns the array `json[key]`, or an empty slice if there is none.
-pub(crate) fn json_array<'v>(json: &'v Value, key: &str) -> &'v [Value] {
-    json[key].as_array().map_or(&[], Vec::as_slice)
-}
-
 /// Returns how many DNS answers have sent clients to each cluster, by cluster name, whatever the reason the
 /// cluster was chosen.
 pub(crate) fn answer_counts(status: &ServerStatus) -> BTreeMap<&str, u64> {

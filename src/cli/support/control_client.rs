@@ -165,6 +165,8 @@ pub(crate) enum ControlError {
     PermissionDenied(String),
     /// The server rejected the request.
     Rejected(String),
+    /// The server would accept the request if it were confirmed.
+    Unconfirmed(String),
 }
 
 impl ControlError {
@@ -174,6 +176,7 @@ impl ControlError {
         match error {
             CallError::Io(error) => connect_error(socket, &error),
             CallError::Rejected(message) => ControlError::Rejected(message),
+            CallError::Unconfirmed(message) => ControlError::Unconfirmed(message),
         }
     }
 }
@@ -183,7 +186,8 @@ impl fmt::Display for ControlError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (ControlError::Unreachable(message)
         | ControlError::PermissionDenied(message)
-        | ControlError::Rejected(message)) = self;
+        | ControlError::Rejected(message)
+        | ControlError::Unconfirmed(message)) = self;
         f.write_str(message)
     }
 }

@@ -43,7 +43,7 @@ impl AttributionArgs {
     pub(crate) fn actor(&self) -> AuditActor {
         let origin = format!("uid {}", rustix::process::getuid().as_raw());
         let name = sanitize_text(&self.who.clone().unwrap_or_else(login_name));
-        AuditActor { name: if name.is_empty() { origin.clone() } else { name }, origin, token_name: None }
+        AuditActor::new(if name.is_empty() { origin.clone() } else { name }, origin)
     }
 
     /// Returns the reason given with `--why`, or an empty string.

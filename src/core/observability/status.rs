@@ -258,10 +258,14 @@ pub struct OverrideStatus {
     /// Which of `nodes` have their own override in the configuration.
     pub in_files: Vec<String>,
     /// Whether the override has been saved to disk.
-    #[serde(rename = "kept")]
+    #[serde(rename = "kept", default = "assume_persisted")]
     pub is_persisted: bool,
     /// What remains before the nodes can be stopped. `None` for an `up` override, or if its nodes are gone.
     pub progress: Option<DrainProgress>,
+}
+
+fn assume_persisted() -> bool {
+    true
 }
 
 /// A file that cannot be written or used.
@@ -279,10 +283,14 @@ pub struct FileFaultStatus {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct FleetStatus {
+    /// This nameserver's name.
+    pub server: String,
     /// Whether this nameserver receives nothing from any other.
     pub alone: bool,
     /// Why this nameserver is excluded from its fleet, or `None` if it is a member.
     pub outside: Option<String>,
+    /// When it was excluded (RFC 3339), or empty.
+    pub outside_since: String,
     /// What differs between the nameservers: `files`, `databases`, `verdicts`.
     pub differ: Vec<String>,
     /// All nameservers of the fleet, this one first.
@@ -301,6 +309,10 @@ pub struct NameserverStatus {
     pub heard_s_ago: Option<u64>,
     /// How many operator changes the nameserver is missing.
     pub lacks: u64,
+    /// How many overrides apply only to the nameserver.
+    pub local_overrides: usize,
+    /// How far the nameserver's clock is ahead of this server's.
+    pub clock_ahead_s: f64,
     /// The commit of the nameserver's configuration.
     pub commit: Option<String>,
     /// The edition of the nameserver's configuration, or 0 if it is unknown.
@@ -317,6 +329,27 @@ pub struct NameserverStatus {
     pub region: String,
     /// The version of steerdns that the nameserver runs.
     pub version: String,
+}
+
+impl FleetStatus {
+    /// Names what differs between the nameservers: the entries of `differ`, and local overrides.
+    pub fn describe_differences(&self) -> Vec<&str> {
+        let has_local_overrides =
+            self.servers.len() > 1 && self.servers.iter().any(|server| server.local_overrides > 0);
+        let labels = self.differ.iter().map(|aspect| FleetStatus::difference_label(aspect));
+        labels.chain(has_local_overrides.then_some("local overrides")).collect()
+    }
+
+    /// Returns the display name of an entry of `differ`.
+    pub fn difference_label(aspect: &str) -> &str {
+        match aspect {
+            "files" => "configuration",
+            "databases" => "GeoIP databases",
+            "verdicts" => "health status",
+            "records" => "dynamic records",
+            other => other,
+        }
+    }
 }
 
 impl ServerStatus {

@@ -136,7 +136,7 @@ impl OperatorAccess {
             (Some(name), None) => name.to_owned(),
             (None, None) => from.clone(),
         };
-        AuditActor { name: who, origin: from, token_name: self.token_name.clone() }
+        AuditActor { token_name: self.token_name.clone(), ..AuditActor::new(who, from) }
     }
 }
 

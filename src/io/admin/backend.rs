@@ -144,13 +144,26 @@ pub struct AuditActor {
     pub origin: String,
     /// The name of the token that was presented.
     pub token_name: Option<Arc<str>>,
+    /// The fleet member from which the change was replicated.
+    pub server: Option<String>,
 }
 
 impl AuditActor {
     /// Returns the audit log identity, `steerdns`, for a change that the server makes by itself. `origin`
     /// names what triggered the change.
     pub fn system(origin: &str) -> AuditActor {
-        AuditActor { name: "steerdns".into(), origin: origin.into(), token_name: None }
+        AuditActor::new("steerdns".into(), origin.into())
+    }
+
+    /// Returns an actor on this server that presented no token.
+    pub fn new(name: String, origin: String) -> AuditActor {
+        AuditActor { name, origin, token_name: None, server: None }
+    }
+
+    /// Returns the actor for a change that `name` made on the fleet member `server`.
+    pub fn on_peer(name: &str, server: &str) -> AuditActor {
+        // The origin is a released value, and the reports of earlier releases parse it.
+        AuditActor { server: Some(server.into()), ..AuditActor::new(name.into(), format!("server {server}")) }
     }
 
     /// Builds the JSON audit log entry for an `action` that this actor (an operator or the server itself)
@@ -164,9 +177,13 @@ impl AuditActor {
     ) -> Value {
         let (Ok(message) | Err(message)) = outcome;
         let message: String = message.trim_end().chars().take(MAX_OUTCOME_CHARS).collect();
-        json!({
+        let mut entry = json!({
             "at": format_rfc3339(unix_time), "who": self.name, "from": self.origin, "token": self.token_name.as_deref(),
             "what": action, "asked": params, "done": outcome.is_ok(), "outcome": message,
-        })
+        });
+        if let Some(server) = &self.server {
+            entry["server"] = server.as_str().into();
+        }
+        entry
     }
 }

@@ -16,9 +16,10 @@ use tokio::net::{UnixListener, UnixStream};
 use super::authorization::AdminPeer;
 use super::backend::SharedBackend;
 use super::http::with_drain_deadline;
-use super::problem;
+use super::problem::ReceivedProblem;
 use super::routes::build_router;
 use steerdns_core::base::private_dir;
+use steerdns_core::observability::legacy;
 
 /// The socket's file name in the state directory.
 pub const SOCKET_FILE: &str = "control.sock";
@@ -126,6 +127,8 @@ pub enum CallError {
     Io(io::Error),
     /// The server rejected the request with this message.
     Rejected(String),
+    /// The server rejected the request with this message, but would accept it if it were confirmed.
+    Unconfirmed(String),
 }
 
 impl From<io::Error> for CallError {
@@ -141,10 +144,14 @@ impl From<io::Error> for CallError {
 /// Fails if the server cannot be reached or rejects the request.
 pub async fn call_server(path: &Path, method: &str, uri: &str, body: String) -> Result<String, CallError> {
     let response = send_request(path, method, uri, "application/json", body).await?;
-    match response.status().is_success() {
-        true => Ok(read_body_text(response).await?),
-        false => Err(CallError::Rejected(read_error_message(response).await?)),
+    if response.status().is_success() {
+        return Ok(read_body_text(response).await?);
     }
+    let ReceivedProblem { detail, needs_confirmation } = read_problem(response).await?;
+    Err(match needs_confirmation || legacy::is_confirmation_error(&detail) {
+        true => CallError::Unconfirmed(detail),
+        false => CallError::Rejected(detail),
+    })
 }
 
 /// Requests the server's event stream at `uri` over the control socket at `path`, and passes each event to
@@ -155,7 +162,7 @@ pub async fn call_server(path: &Path, method: &str, uri: &str, body: String) -> 
 pub async fn follow_events(path: &Path, uri: &str, mut on_event: impl FnMut(&str) -> bool) -> io::Result<()> {
     let response = send_request(path, "GET", uri, "text/event-stream", String::new()).await?;
     if !response.status().is_success() {
-        return Err(io::Error::other(read_error_message(response).await?));
+        return Err(io::Error::other(read_problem(response).await?.detail));
     }
     let (mut body, mut buffer) = (response.into_body(), Vec::new());
     while let Some(frame) = body.frame().await {
@@ -171,11 +178,10 @@ pub async fn follow_events(path: &Path, uri: &str, mut on_event: impl FnMut(&str
     Ok(())
 }
 
-/// Reads the body of an admin API error response and returns its message: the JSON `detail` field, or else
-/// the whole body.
-async fn read_error_message(response: hyper::Response<Incoming>) -> io::Result<String> {
+/// Reads an error response. If it is not JSON, the whole body is the message.
+async fn read_problem(response: hyper::Response<Incoming>) -> io::Result<ReceivedProblem> {
     let body = read_body_text(response).await?;
-    Ok(problem::parse_detail(&body).unwrap_or(body))
+    Ok(serde_json::from_str(&body).unwrap_or(ReceivedProblem { detail: body, needs_confirmation: false }))
 }
 
 /// Reads the whole response body, replacing invalid UTF-8.

@@ -20,6 +20,8 @@ pub enum AdminErrorKind {
     NotFound,
     /// The server's current state or configuration does not allow the request.
     Conflict,
+    /// The request would succeed if the operator confirmed it.
+    Unconfirmed,
     /// The server is starting or shutting down, or a peer did not respond. A retry may succeed.
     Unavailable,
     /// The server cannot read or write its own disk. A change may be active without being persisted.
@@ -44,6 +46,11 @@ impl AdminError {
     /// allow.
     pub fn conflict(message: impl Into<String>) -> AdminError {
         AdminError { kind: AdminErrorKind::Conflict, message: message.into() }
+    }
+
+    /// Creates an admin API error for a request that the operator must confirm.
+    pub fn unconfirmed(message: impl Into<String>) -> AdminError {
+        AdminError { kind: AdminErrorKind::Unconfirmed, message: message.into() }
     }
 
     /// Creates an admin API error for a temporary condition: the server is starting or shutting down, or a

@@ -3,6 +3,8 @@
 //! A writer never waits, and a reader stores only the ID of the last event it read. A slow reader misses old
 //! events and receives a `lost` event instead.
 
+mod log_line;
+
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
@@ -12,6 +14,7 @@ use tokio::sync::watch;
 
 use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::observability::alert::message::format_rfc3339;
+use steerdns_core::observability::event::EventPayload;
 
 /// The maximum total size of buffered events: about 6,000 verdict changes.
 const MAX_BUFFER_BYTES: usize = 2 << 20;
@@ -19,64 +22,6 @@ const MAX_BUFFER_BYTES: usize = 2 << 20;
 const MAX_EVENT_BYTES: usize = 4 << 10;
 /// The maximum length of an event's message.
 const MAX_MESSAGE_CHARS: usize = 1000;
-
-/// The kind of an event.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum EventKind {
-    /// The server started answering queries.
-    Start,
-    /// A node's verdict changed.
-    Verdict,
-    /// All nodes of a service went down, or one came back up.
-    Service,
-    /// An override was set, was cleared, or expired.
-    Override,
-    /// A cluster recovered and is awaiting manual failback, or its clients failed back.
-    Failback,
-    /// A new configuration became active.
-    Reload,
-    /// A new configuration or commit was rejected.
-    Rejected,
-    /// A repository commit became active, was pinned, or was unpinned.
-    Commit,
-    /// An alert fired, is still firing, or resolved.
-    Alert,
-    /// An eviction started, was postponed, or ended.
-    Eviction,
-    /// Nodes from an inventory joined or left a cluster.
-    Inventory,
-    /// A drill started or ended.
-    Drill,
-    /// The server started or stopped suspecting that its own network has failed.
-    Vantage,
-    /// A certificate expires soon, or was renewed.
-    Certificate,
-    /// The reader missed events that are no longer buffered.
-    Lost,
-}
-
-impl EventKind {
-    /// Returns the value of the `kind` key in an event's JSON.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            EventKind::Start => "start",
-            EventKind::Verdict => "verdict",
-            EventKind::Service => "service",
-            EventKind::Override => "override",
-            EventKind::Failback => "failback",
-            EventKind::Reload => "reload",
-            EventKind::Rejected => "refused",
-            EventKind::Commit => "commit",
-            EventKind::Alert => "alert",
-            EventKind::Eviction => "eviction",
-            EventKind::Inventory => "inventory",
-            EventKind::Drill => "drill",
-            EventKind::Vantage => "vantage",
-            EventKind::Certificate => "certificate",
-            EventKind::Lost => "lost",
-        }
-    }
-}
 
 /// A server event, serialized for subscribers.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -89,16 +34,14 @@ pub(crate) struct ServerEvent {
 }
 
 impl ServerEvent {
-    /// Creates an entry of the server's event log, such as a reload or a health change, and serializes it as
-    /// JSON with the fields of `details` added. Truncates a long message, and omits the details if the JSON
-    /// would exceed `MAX_EVENT_BYTES`.
-    fn new(id: u64, unix_time: Duration, kind: EventKind, message: &str, details: Value) -> ServerEvent {
-        let message: String = message.chars().take(MAX_MESSAGE_CHARS).collect();
+    /// Truncates a long message, and omits the details if the JSON would exceed `MAX_EVENT_BYTES`.
+    fn new(id: u64, unix_time: Duration, payload: &EventPayload) -> ServerEvent {
+        let message: String = payload.message().chars().take(MAX_MESSAGE_CHARS).collect();
         let base =
-            json!({ "id": id, "at": format_rfc3339(unix_time), "kind": kind.as_str(), "what": message });
+            json!({ "id": id, "at": format_rfc3339(unix_time), "kind": payload.kind(), "what": message });
         let mut full = base.clone();
-        if let (Some(full), Value::Object(details)) = (full.as_object_mut(), details) {
-            full.extend(details.into_iter().filter(|(key, _)| base.get(key).is_none()));
+        if let (Some(full), Value::Object(details)) = (full.as_object_mut(), json!(payload)) {
+            full.extend(details);
         }
         let json = full.to_string();
         ServerEvent { id, json: if json.len() > MAX_EVENT_BYTES { base.to_string() } else { json } }
@@ -113,9 +56,9 @@ pub struct EventLog {
     tap: OnceLock<EventTap>,
 }
 
-/// A callback that receives the kind, message and details of every event.
+/// A callback that receives every event.
 struct EventTap(Box<EventTapFn>);
-type EventTapFn = dyn Fn(EventKind, &str, &Value) + Send + Sync;
+type EventTapFn = dyn Fn(&EventPayload) + Send + Sync;
 
 impl std::fmt::Debug for EventTap {
     /// Writes only the type's name, because the callback cannot be formatted.
@@ -143,18 +86,19 @@ struct EventLogHead {
 }
 
 impl EventLog {
-    /// Appends a server event, such as a reload or a health change, that happened at Unix time `now`, and
-    /// wakes waiting readers. `details` holds additional fields for the event's JSON.
-    pub fn publish(&self, now: Duration, kind: EventKind, message: &str, details: Value) {
+    /// Logs an event that happened at Unix time `now`, passes it to the tap, appends it to the buffer, and
+    /// wakes waiting readers.
+    pub fn publish(&self, now: Duration, payload: &EventPayload) {
+        log_line::log_event(payload);
         if let Some(EventTap(tap)) = self.tap.get() {
-            tap(kind, message, &details);
+            tap(payload);
         }
         let mut ring = self.lock_ring();
         if ring.last_evicted_id == 0 {
             ring.last_evicted_id = id_from_time(now).saturating_sub(1);
         }
         let last_id = ring.events.back().map_or(ring.last_evicted_id, |event| event.id);
-        let event = ServerEvent::new(id_from_time(now).max(last_id + 1), now, kind, message, details);
+        let event = ServerEvent::new(id_from_time(now).max(last_id + 1), now, payload);
         let id = event.id;
         ring.total_bytes += event.json.len();
         ring.events.push_back(Arc::new(event));
@@ -167,10 +111,9 @@ impl EventLog {
         self.head.send_modify(|head| head.id = id);
     }
 
-    /// Registers a callback that receives the kind, message and details of every future server event. It must
-    /// not block. Unlike a reader of the log's bounded buffer, it never misses an event. Only the first
-    /// registration takes effect.
-    pub fn set_tap(&self, tap: impl Fn(EventKind, &str, &Value) + Send + Sync + 'static) {
+    /// Registers a callback that receives every future event. It must not block. Unlike a reader of the
+    /// bounded buffer, it never misses an event. Only the first registration takes effect.
+    pub fn set_tap(&self, tap: impl Fn(&EventPayload) + Send + Sync + 'static) {
         let _ = self.tap.set(EventTap(Box::new(tap)));
     }
 
@@ -189,8 +132,7 @@ impl EventLog {
         let id = if id > newest_id { 0 } else { id };
         let lost = (id < ring.last_evicted_id).then(|| {
             let unix_time = Duration::from_millis(ring.last_evicted_id);
-            let message = "some events were skipped because they are no longer in the event buffer";
-            Arc::new(ServerEvent::new(ring.last_evicted_id, unix_time, EventKind::Lost, message, Value::Null))
+            Arc::new(ServerEvent::new(ring.last_evicted_id, unix_time, &EventPayload::Lost))
         });
         let start = ring.events.partition_point(|event| event.id <= id);
         lost.into_iter().chain(ring.events.iter().skip(start).cloned()).take(count).collect()
@@ -235,6 +177,10 @@ mod tests {
         Duration::from_millis(START_MS + ms)
     }
 
+    fn drill(kill: &str, description: &str) -> EventPayload {
+        EventPayload::Drill { kill: kill.into(), who: "ana".into(), description: description.into() }
+    }
+
     fn relative_ids(events: &[Arc<ServerEvent>]) -> Vec<u64> {
         events.iter().map(|event| event.id - START_MS).collect()
     }
@@ -243,12 +189,7 @@ mod tests {
     fn reader_resumes_after_its_last_event() {
         let events = EventLog::default();
         for ms in [5, 5, 5, 3, 9] {
-            events.publish(
-                time_at(ms),
-                EventKind::Verdict,
-                "a",
-                json!({ "node": "sin-1", "what": "not this" }),
-            );
+            events.publish(time_at(ms), &drill("sin-1", "a"));
         }
         assert_eq!(
             relative_ids(&events.recent_events(10)),
@@ -259,7 +200,7 @@ mod tests {
         assert_eq!(relative_ids(&events.events_after(START_MS + 6, 2)), [7, 8]);
         assert!(events.events_after(START_MS + 9, 2).is_empty());
         let event: Value = serde_json::from_str(&events.recent_events(1)[0].json).unwrap();
-        let expected = json!({ "id": START_MS + 9, "at": format_rfc3339(time_at(9)), "kind": "verdict", "what": "a", "node": "sin-1" });
+        let expected = json!({ "id": START_MS + 9, "at": format_rfc3339(time_at(9)), "kind": "drill", "what": "a", "kill": "sin-1", "who": "ana" });
         assert_eq!(event, expected);
     }
 
@@ -267,7 +208,7 @@ mod tests {
     fn lost_events_are_reported_across_restarts() {
         let events = EventLog::default();
         assert!(events.events_after(START_MS, 10).is_empty());
-        events.publish(time_at(1), EventKind::Start, "a", Value::Null);
+        events.publish(time_at(1), &drill("sin", "a"));
         for earlier in [START_MS - 1, 0, START_MS + 1_000_000] {
             let after = events.events_after(earlier, 10);
             assert_eq!(relative_ids(&after), [0, 1], "{earlier}");
@@ -285,7 +226,7 @@ mod tests {
         let events = EventLog::default();
         let long = "x".repeat(2 * MAX_EVENT_BYTES);
         for ms in 0..5_000 {
-            events.publish(time_at(ms), EventKind::Rejected, &long, json!({ "cause": long }));
+            events.publish(time_at(ms), &drill(&long, &long));
         }
         let buffered = events.recent_events(usize::MAX);
         let total_bytes: usize = buffered.iter().map(|event| event.json.len()).sum();
@@ -301,7 +242,7 @@ mod tests {
         let task = tokio::spawn(async move {
             (reader.wait_for_newer(START_MS).await, reader.wait_for_newer(START_MS + 7).await)
         });
-        events.publish(time_at(7), EventKind::Drill, "a", Value::Null);
+        events.publish(time_at(7), &drill("sin", "a"));
         events.close();
         assert_eq!(task.await.unwrap(), (true, false));
         assert!(events.wait_for_newer(START_MS).await, "events published before closing can still be read");

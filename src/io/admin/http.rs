@@ -83,7 +83,7 @@ mod tests {
     use crate::admin::requests::{
         ChangeRequest, HistoryRequest, LoadReporter, MapRequest, PushedLoad, RecordQuery,
     };
-    use crate::admin::responses::{ChangeOutcome, ChangeResponse, DrillStatus, ListedRecord};
+    use crate::admin::responses::{ChangeResponse, DrillStatus, ListedRecord};
     use crate::admin::routes::MAX_BODY_BYTES;
     use crate::admin::token_auth::TokenAuthenticator;
     use steerdns_core::authority::impact::coverage_map::CoverageMap;
@@ -91,6 +91,7 @@ mod tests {
     use steerdns_core::authority::publisher::live_state::LiveState;
     use steerdns_core::base::metrics::{Exposition, MetricKind};
     use steerdns_core::dns::wire::digest::HashedToken;
+    use steerdns_core::observability::event::EventPayload;
     use steerdns_core::observability::explain::AnswerExplanation;
     use steerdns_core::observability::history::activity::ActivityIndex;
     use steerdns_core::observability::history::entry::HistoryPage;
@@ -214,7 +215,7 @@ mod tests {
             audit: AuditContext,
         ) -> Result<ChangeResponse, AdminError> {
             let outcome = json!([audit.params, audit.actor.name, audit.actor.origin]).to_string();
-            Ok(ChangeResponse::Outcome(ChangeOutcome { outcome }))
+            Ok(ChangeResponse::Outcome(outcome.into()))
         }
 
         async fn audit_malformed_change(&self, _: &'static str, _: AuditContext, _: &AdminError) {}
@@ -398,12 +399,9 @@ mod tests {
         let mut received = String::new();
         for number in 10..13 {
             let message = format!("event {number}");
-            backend.events().publish(
-                Duration::from_millis(number),
-                events::EventKind::Reload,
-                &message,
-                Value::Null,
-            );
+            let event =
+                EventPayload::Drill { kill: "sin".into(), who: "ana".into(), description: message.clone() };
+            backend.events().publish(Duration::from_millis(number), &event);
             while !received.contains(&message) {
                 let mut buffer = [0; 4096];
                 let length = client.read(&mut buffer).await.unwrap();

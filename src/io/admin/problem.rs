@@ -2,7 +2,8 @@
 
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use serde_json::{Value, json};
+use serde::Deserialize;
+use serde_json::json;
 
 use super::error::{AdminError, AdminErrorKind};
 
@@ -15,6 +16,7 @@ pub(crate) struct ApiError {
     pub(super) status: StatusCode,
     /// The human-readable error message.
     pub(super) detail: String,
+    needs_confirmation: bool,
     /// An additional response header.
     header: Option<(header::HeaderName, &'static str)>,
 }
@@ -22,7 +24,7 @@ pub(crate) struct ApiError {
 impl ApiError {
     /// Creates an error with an HTTP status and a human-readable message.
     pub(crate) fn new(status: StatusCode, detail: impl Into<String>) -> ApiError {
-        ApiError { status, detail: detail.into(), header: None }
+        ApiError { status, detail: detail.into(), needs_confirmation: false, header: None }
     }
 
     /// Sets the one extra HTTP header that is sent with this error response, replacing any set earlier.
@@ -42,10 +44,11 @@ impl From<AdminError> for ApiError {
             AdminErrorKind::Invalid
             | AdminErrorKind::NotFound
             | AdminErrorKind::Conflict
+            | AdminErrorKind::Unconfirmed
             | AdminErrorKind::Unavailable
             | AdminErrorKind::Internal => StatusCode::UNPROCESSABLE_ENTITY,
         };
-        ApiError::new(status, message)
+        ApiError { needs_confirmation: kind == AdminErrorKind::Unconfirmed, ..ApiError::new(status, message) }
     }
 }
 
@@ -53,10 +56,13 @@ impl IntoResponse for ApiError {
     /// Builds an HTTP response with the error's status, its additional header, if any, and a problem details
     /// JSON body (RFC 9457).
     fn into_response(self) -> Response {
-        let ApiError { status, detail, header } = self;
+        let ApiError { status, detail, needs_confirmation, header } = self;
         let title = status.canonical_reason().unwrap_or("Error");
-        let body =
+        let mut body =
             json!({ "type": "about:blank", "title": title, "status": status.as_u16(), "detail": detail });
+        if needs_confirmation {
+            body["needs_confirmation"] = true.into();
+        }
         let mut response =
             (status, [(header::CONTENT_TYPE, PROBLEM_MEDIA_TYPE)], body.to_string() + "\n").into_response();
         if let Some((name, value)) = header {
@@ -66,9 +72,10 @@ impl IntoResponse for ApiError {
     }
 }
 
-/// Extracts the `detail` message from the JSON body of an admin API error response (problem details, RFC
-/// 9457). Returns `None` if there is none.
-pub(super) fn parse_detail(body: &str) -> Option<String> {
-    let body: Value = serde_json::from_str(body).ok()?;
-    body["detail"].as_str().map(str::to_owned)
+/// What a client reads from the body of an [`ApiError`].
+#[derive(Deserialize)]
+pub(super) struct ReceivedProblem {
+    pub(super) detail: String,
+    #[serde(default)]
+    pub(super) needs_confirmation: bool,
 }

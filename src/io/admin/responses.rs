@@ -54,6 +54,30 @@ pub struct ReplaceStatus {
 pub struct ChangeOutcome {
     /// The message for the operator.
     pub outcome: String,
+    /// Set for overrides and pins, except by earlier releases.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub resolved: Option<ResolvedParameters>,
+}
+
+impl From<String> for ChangeOutcome {
+    fn from(outcome: String) -> ChangeOutcome {
+        ChangeOutcome { outcome, resolved: None }
+    }
+}
+
+/// What the server resolved the parameters of a change to. The audit log also records this.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ResolvedParameters {
+    /// An override's target, as `/overrides` lists it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub target: Option<String>,
+    /// A scheduled override's start, as `/overrides` lists it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub begins: Option<String>,
+    /// The full ID of the commit that a rollback pinned.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub commit: Option<String>,
 }
 
 /// A dynamic record, as `/records` lists it.

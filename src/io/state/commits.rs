@@ -12,6 +12,7 @@ use super::{FORMAT_VERSION, check_version, read_json, write_json};
 use steerdns_core::base::time::duration_to_millis;
 use steerdns_core::observability::alert::git_sync::CommitPin;
 use steerdns_core::observability::alert::message::parse_rfc3339;
+use steerdns_core::observability::legacy;
 
 /// The file that stores the commit state.
 pub const COMMITS_FILE: &str = "commits.json";
@@ -97,13 +98,11 @@ pub fn recover_pin_from_audit(entries: &[Value], active_commit: Option<&str>) ->
     if last["what"] == "commit" || params["resume"] == true || is_from_peer && params["pin"].is_null() {
         return Some(None);
     }
-    // For a rollback made on this server, the outcome starts with `commit c0ffee`, in every release.
-    let id_in_outcome = text(&last["outcome"]).split(' ').nth(1).unwrap_or_default().to_owned();
-    let id = active_commit.map(str::to_owned).unwrap_or(if is_from_peer {
-        text(&params["pin"])
-    } else {
-        id_in_outcome
-    });
+    let id = active_commit
+        .or(params["pin"].as_str().filter(|_| is_from_peer))
+        .or(last["resolved"]["commit"].as_str())
+        .or_else(|| legacy::parse_pinned_commit(last["outcome"].as_str()?))
+        .unwrap_or_default();
     let since = last["at"].as_str().and_then(parse_rfc3339).unwrap_or_default();
     Some(Some(CommitPin {
         id: id.into(),
@@ -152,6 +151,8 @@ mod tests {
             "b0bb1e",
             "the ID comes from the outcome if the mirror is also lost"
         );
+        (log[1]["resolved"], log[1]["outcome"]) = (json!({ "commit": "b0bb1e99" }), "reworded".into());
+        assert_eq!(&*recover_pin_from_audit(&log, None).unwrap().unwrap().id, "b0bb1e99");
         log.push(entry("rollback", json!({ "resume": true }), "branch main is followed again"));
         assert_eq!(recover_pin_from_audit(&log, None), Some(None));
         log.push(entry("rollback", json!({ "what": "commit", "pin": "b0bb1e99" }), "it follows"));

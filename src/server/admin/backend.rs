@@ -40,9 +40,7 @@ use steerdns_io::admin::override_preview::{OverrideAction, OverridePreview};
 use steerdns_io::admin::requests::{
     ChangeRequest, HistoryRequest, LoadReporter, MapRequest, PushedLoad, RecordQuery,
 };
-use steerdns_io::admin::responses::{
-    ChangeOutcome, ChangeResponse, DrillStatus, ListedRecord, ReplaceStatus,
-};
+use steerdns_io::admin::responses::{ChangeResponse, DrillStatus, ListedRecord, ReplaceStatus};
 use steerdns_io::admin::token_auth::TokenAuthenticator;
 use steerdns_io::clock::unix_now;
 
@@ -90,10 +88,14 @@ impl ServerBackend {
         let handle = &self.handle;
         let outcome = match request {
             ChangeRequest::Reload(request) => handle.reload(&request, audit).await?,
-            ChangeRequest::Override(request) => handle.override_nodes(&request, audit).await?,
+            ChangeRequest::Override(request) => {
+                return handle.override_nodes(&request, audit).await.map(ChangeResponse::Outcome);
+            }
             ChangeRequest::Challenge(request) => handle.updates.update_challenge(&request, audit).await?,
             ChangeRequest::DeleteRecords(query) => handle.updates.delete_records(&query, audit).await?,
-            ChangeRequest::Rollback(request) => handle.roll_back(request, audit).await?,
+            ChangeRequest::Rollback(request) => {
+                return handle.roll_back(request, audit).await.map(ChangeResponse::Outcome);
+            }
             ChangeRequest::RemoveServer(request) => handle.remove_server(&request, audit).await?,
             ChangeRequest::Withdraw(request) => withdraw_server(&self.context, &request, audit).await?,
             ChangeRequest::Announce(request) => announce_server(&self.context, &request, audit).await?,
@@ -108,7 +110,7 @@ impl ServerBackend {
                 return stop_drill(&request, audit, handle).await.map(ChangeResponse::DrillStopped);
             }
         };
-        Ok(ChangeResponse::Outcome(ChangeOutcome { outcome }))
+        Ok(ChangeResponse::Outcome(outcome.into()))
     }
 }
 

@@ -17,7 +17,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use serde_json::json;
 use tokio::sync::watch;
 
 use self::notifiers::NotifierSet;
@@ -52,7 +51,7 @@ use steerdns_core::observability::alert::git_sync::repository_conditions;
 use steerdns_core::observability::alert::large_removal::removal_conditions;
 use steerdns_core::observability::alert::manager::AlertManager;
 use steerdns_core::observability::alert::masked::MaskedNameMonitor;
-use steerdns_core::observability::alert::notification::{Alert, AlertEvent, Notification};
+use steerdns_core::observability::alert::notification::{Alert, Notification};
 use steerdns_core::observability::alert::secondaries::{
     RestoredSecondaryAlerts, lagging_secondary_conditions, old_tls_conditions,
 };
@@ -62,7 +61,7 @@ use steerdns_core::observability::alert::timing::AlertTiming;
 use steerdns_core::observability::alert::traffic_share::add_traffic_shares;
 use steerdns_core::observability::alert::unlocated::UnlocatedMonitor;
 use steerdns_core::observability::alert::withdrawal::long_withdrawal_condition;
-use steerdns_io::admin::events::EventKind;
+use steerdns_core::observability::event::EventPayload;
 use steerdns_io::clock::{read_clocks, unix_now};
 use steerdns_io::state::{self, ALERTS_FILE, StoredAlerts};
 use steerdns_net::listen::is_address_assigned;
@@ -246,23 +245,15 @@ fn collect_server_conditions(
 
 /// Logs that an alert has fired, is still firing or has resolved, and adds this to the server's event stream.
 fn log_notification(notification: &Notification, stats: &ServerStats) {
-    let (summary, group, kind) = (&notification.summary, &notification.group.name, notification.kind.name());
-    let details = json!({
-        "alert": kind, "event": notification.event, "severity": notification.kind.severity().name(), "group": &**group,
-        "count": notification.count,
-    });
-    stats.events().publish(unix_now(), EventKind::Alert, summary, details);
-    match notification.event {
-        AlertEvent::Fired => {
-            tracing::warn!(target: "steerdns::server::alerting", alert = kind, %group, "alert firing: {summary}")
-        }
-        AlertEvent::Repeated => {
-            tracing::warn!(target: "steerdns::server::alerting", alert = kind, %group, "alert still firing: {summary}")
-        }
-        AlertEvent::Resolved => {
-            tracing::info!(target: "steerdns::server::alerting", alert = kind, %group, "alert {summary}")
-        }
-    }
+    let payload = EventPayload::Alert {
+        alert: notification.kind.name().into(),
+        event: notification.event,
+        severity: notification.kind.severity().name().into(),
+        group: notification.group.name.to_string(),
+        count: notification.count,
+        summary: notification.summary.to_string(),
+    };
+    stats.events().publish(unix_now(), &payload);
 }
 
 /// How long the conditions of an unchanged snapshot are reused. Some conditions arise only because time

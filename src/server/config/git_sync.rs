@@ -29,9 +29,9 @@ use steerdns_config::server::ServerConfig;
 use steerdns_core::observability::alert::git_sync::{
     FetchFailure, GitSyncState, RejectedCommit, short_commit_id,
 };
+use steerdns_core::observability::event::{CommitAction, EventPayload, RejectionOccasion};
 use steerdns_io::admin::backend::AuditActor;
 use steerdns_io::admin::error::{AdminError, AdminErrorKind};
-use steerdns_io::admin::events::EventKind;
 use steerdns_io::clock::unix_now;
 use steerdns_io::git::command::{GitError, GitLimits};
 use steerdns_io::git::mirror::GitMirror;
@@ -332,12 +332,12 @@ impl GitSync {
                     .as_ref()
                     .is_none_or(|previous| previous.id != *newest || *previous.first_error != *message)
                 {
-                    let (rejected_id, active_id) =
-                        (short_commit_id(newest), short_commit_id(&self.status.active_commit));
-                    let log_line =
-                        format!("commit {rejected_id} was rejected ({active_id} is still active): {message}");
-                    tracing::error!(target: "steerdns::server::following", commit = %newest, "{log_line}");
-                    self.emit_event(EventKind::Rejected, newest, &log_line);
+                    let occasion = RejectionOccasion::NewCommit {
+                        active_commit: self.status.active_commit.to_string(),
+                        error: message.clone(),
+                    };
+                    let payload = EventPayload::Rejected { commit: Some(newest.to_string()), occasion };
+                    self.stats.events().publish(unix_now(), &payload);
                     self.audit_commit(newest, Err(message.clone()));
                 }
                 let reply = format!("commit {} was rejected: {message}", short_commit_id(newest));
@@ -390,9 +390,7 @@ impl GitSync {
                  {error}"
             );
         }
-        let message = format!("activated commit {}", short_commit_id(id));
-        tracing::info!(target: "steerdns::server::following", commit = %id, "{message}");
-        self.emit_event(EventKind::Commit, id, &message);
+        self.report_commit(id, CommitAction::Activated);
         self.removal_notice =
             reload_report.removal_warning.map(|warning| format!("\n{warning}")).unwrap_or_default();
         let stale_serials: String =
@@ -433,10 +431,8 @@ impl GitSync {
         self.stats.state.set_repository_state(self.status.clone());
     }
 
-    /// Adds an event about the git commit `commit` of the configuration to the server's event stream, with
-    /// `message` as its text.
-    pub(crate) fn emit_event(&self, kind: EventKind, commit: &str, message: &str) {
-        self.stats.events().publish(unix_now(), kind, message, json!({ "commit": commit }));
+    pub(crate) fn report_commit(&self, commit: &str, action: CommitAction) {
+        self.stats.events().publish(unix_now(), &EventPayload::Commit { commit: commit.into(), action });
     }
 
     /// Records in the audit log a commit that the server applied or rejected automatically.

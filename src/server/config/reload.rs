@@ -17,7 +17,6 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, mpsc as std_mpsc};
 use std::time::Instant;
 
-use serde_json::json;
 use tokio::sync::watch;
 
 use super::file_watcher::WatchedFiles;
@@ -50,8 +49,8 @@ use steerdns_core::base::text::join_truncated;
 use steerdns_core::dns::dnssec::signer::ZoneSigner;
 use steerdns_core::health::overrides::NodeSelector;
 use steerdns_core::observability::alert::large_removal::LargeRemoval;
+use steerdns_core::observability::event::{EventPayload, RejectionOccasion};
 use steerdns_io::admin::error::AdminError;
-use steerdns_io::admin::events::EventKind;
 use steerdns_io::clock::unix_now;
 use steerdns_io::load::emptied_files::FileEmptiness;
 use steerdns_io::load::file_stamps::FileStamps;
@@ -479,23 +478,14 @@ fn report_reload(
             render::render_diagnostics(&diagnostics, render::DiagnosticFormat::Short).trim_end()
         );
     }
-    if removed_zones.is_empty()
-        && removals.services.is_empty()
-        && removals.records.is_empty()
-        && removals.overrides.is_empty()
-        && removals.destructive.is_none()
-    {
-        tracing::info!(target: "steerdns::server::reloading", "{message}");
-    } else {
-        tracing::warn!(target: "steerdns::server::reloading", "{message}");
-    }
+    let has_removals = !removed_zones.is_empty()
+        || !removals.services.is_empty()
+        || !removals.records.is_empty()
+        || !removals.overrides.is_empty()
+        || removals.destructive.is_some();
     let commit = loaded.plan.settings.commit.as_ref().map(|commit| commit.id.to_string());
-    stats.events().publish(
-        unix_now(),
-        EventKind::Reload,
-        &message,
-        json!({ "commit": commit, "gone": removed_zones }),
-    );
+    let payload = EventPayload::Reload { commit, removed_zones, report: message.clone(), has_removals };
+    stats.events().publish(unix_now(), &payload);
     message
 }
 
@@ -521,11 +511,7 @@ fn rejection_error(message: String, diagnostics: &[Diagnostic]) -> ReloadError {
 fn report_rejected(diagnostics: &[Diagnostic], stats: &ServerStats) -> String {
     stats.metrics.record_reload(false, Instant::now());
     let diagnostics = render::render_diagnostics(diagnostics, render::DiagnosticFormat::Short);
-    let message = format!(
-        "reload failed; still running the last known good configuration:\n{}",
-        diagnostics.trim_end()
-    );
-    tracing::error!(target: "steerdns::server::reloading", "{message}");
-    stats.events().publish(unix_now(), EventKind::Rejected, &message, json!({}));
+    let occasion = RejectionOccasion::Reload { diagnostics: diagnostics.trim_end().into() };
+    stats.events().publish(unix_now(), &EventPayload::Rejected { commit: None, occasion });
     diagnostics
 }

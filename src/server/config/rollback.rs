@@ -7,8 +7,8 @@ use crate::overrides::sanitize_line;
 use crate::requests::ExpectationMode;
 use steerdns_core::base::text::format_and_more;
 use steerdns_core::observability::alert::git_sync::{CommitPin, GitSyncState, short_commit_id};
+use steerdns_core::observability::event::CommitAction;
 use steerdns_io::admin::error::AdminError;
-use steerdns_io::admin::events::EventKind;
 use steerdns_io::admin::requests::RollbackRequest;
 use steerdns_io::clock::unix_now;
 use steerdns_io::git::command::GitError;
@@ -40,13 +40,10 @@ impl GitSync {
                 AdminError { kind, message }
             },
         )?;
-        let message = format!("commit {} pinned", short_commit_id(&id));
-        tracing::warn!(target: "steerdns::server::rollback", commit = %id, %who, %why, "{message}");
-        self.emit_event(EventKind::Commit, &id, &format!("{message} by {who}: {why}"));
+        self.report_commit(&id, CommitAction::Pinned { who: who.clone(), why: why.clone() });
         self.status.pin =
             Some(CommitPin { id: id.clone(), operator: who.into(), reason: why.into(), since: unix_now() });
         let branch = &self.status.branch;
-        // Keep the commit ID as the second word: `recover_pin_from_audit` parses it from the audit log.
         let reply = format!(
             "commit {} is active and pinned; run `steerdns rollback --resume` to follow branch {branch} \
              again{warnings}",
@@ -101,10 +98,7 @@ impl GitSync {
             )));
         };
         let write_error = self.persist_commits().err();
-        let who = sanitize_line(&request.who);
-        let message = format!("commit {} unpinned", short_commit_id(&pin.id));
-        tracing::warn!(target: "steerdns::server::rollback", commit = %pin.id, %who, "{message}");
-        self.emit_event(EventKind::Commit, &pin.id, &message);
+        self.report_commit(&pin.id, CommitAction::Unpinned { who: sanitize_line(&request.who) });
         let mut reply = format!("resumed following branch {}", self.status.branch);
         let newest = match self.fetch_branch(INTERACTIVE_GIT_TIMEOUT) {
             Some(newest) => newest,

@@ -76,8 +76,7 @@ impl UpdateService {
         key: Name,
         client_ip: IpAddr,
     ) -> UpdateResponse {
-        let actor =
-            AuditActor { name: format!("key {key}"), origin: client_ip.to_string(), token_name: None };
+        let actor = AuditActor::new(format!("key {key}"), client_ip.to_string());
         let parsed = UpdateMessage::parse(&message);
         let attempt = UpdateAttempt::new(&self.context.snapshot_cell.load().plan, parsed.as_ref(), &key);
         let dynamic_zone = |snapshot: &Snapshot, update: &UpdateMessage| {

@@ -6,10 +6,10 @@ use serde_json::json;
 
 use crate::context::ServerContext;
 use crate::stats::evictions::EvictionOutcome;
+use steerdns_core::observability::event::{EventPayload, EvictionEventStep};
 use steerdns_core::observability::eviction::claim::EvictionKey;
 use steerdns_core::observability::eviction::manager::{EvictionEvent, EvictionObstacle, EvictionStep};
 use steerdns_io::admin::backend::AuditActor;
-use steerdns_io::admin::events::EventKind;
 use steerdns_io::clock::unix_now;
 
 /// Logs one step of an eviction (a hook call that disconnects the clients of a drained or failed node) and
@@ -18,23 +18,18 @@ use steerdns_io::clock::unix_now;
 pub(super) fn report_event(context: &ServerContext, event: &EvictionEvent) {
     let EvictionKey { hook, cluster, node } = &event.request.key;
     let (step, message) = describe_event(event);
-    match event.step {
-        EvictionStep::Failed(_) => {
-            tracing::error!(target: "steerdns::server::eviction", %hook, %cluster, %node, "{message}");
-        }
-        EvictionStep::Postponed(_) | EvictionStep::Retrying(_) => {
-            tracing::warn!(target: "steerdns::server::eviction", %hook, %cluster, %node, "{message}");
-        }
-        _ => {
-            tracing::info!(target: "steerdns::server::eviction", %hook, %cluster, %node, "{message}");
-        }
-    }
     let subject = json!({
         "hook": &**hook, "cluster": &**cluster, "node": &**node, "cause": event.request.cause.keyword(),
     });
-    let mut details = subject.clone();
-    details["step"] = json!(step);
-    context.stats.events().publish(unix_now(), EventKind::Eviction, &message, details);
+    let payload = EventPayload::Eviction {
+        hook: hook.to_string(),
+        cluster: cluster.to_string(),
+        node: node.to_string(),
+        cause: event.request.cause.keyword().into(),
+        step,
+        description: message.clone(),
+    };
+    context.stats.events().publish(unix_now(), &payload);
     let (outcome, result) = match event.step {
         EvictionStep::Succeeded => (EvictionOutcome::Succeeded, Some(Ok(message))),
         EvictionStep::Failed(_) => (EvictionOutcome::Failed, Some(Err(message))),
@@ -54,11 +49,11 @@ pub(super) fn report_event(context: &ServerContext, event: &EvictionEvent) {
 
 /// Returns the event stream name (such as `started` or `retrying`) and a message for one step of an eviction,
 /// in which a hook is called to disconnect the clients of a drained or failed node.
-fn describe_event(EvictionEvent { request, step }: &EvictionEvent) -> (&'static str, String) {
+fn describe_event(EvictionEvent { request, step }: &EvictionEvent) -> (EvictionEventStep, String) {
     let EvictionKey { hook, cluster, node } = &request.key;
     let clients = format!("the clients of {cluster}/{node} (hook {hook}, cause {})", request.cause.keyword());
     match step {
-        EvictionStep::Attempt(_) => ("started", format!("evicting {clients}")),
+        EvictionStep::Attempt(_) => (EvictionEventStep::Started, format!("evicting {clients}")),
         EvictionStep::Postponed(obstacle) => {
             let reason = match obstacle {
                 EvictionObstacle::NoAlternative => "some clients have no healthy alternative",
@@ -66,22 +61,24 @@ fn describe_event(EvictionEvent { request, step }: &EvictionEvent) -> (&'static 
                 EvictionObstacle::Isolated => "this nameserver may be isolated from the network",
                 EvictionObstacle::RateLimited => "the hook has reached its `max_per_minute` limit",
             };
-            ("postponed", format!("postponed evicting {clients} because {reason}"))
+            (EvictionEventStep::Postponed, format!("postponed evicting {clients} because {reason}"))
         }
         EvictionStep::Retrying(error) => {
-            ("retrying", format!("failed to evict {clients} and will retry: {error}"))
+            (EvictionEventStep::Retrying, format!("failed to evict {clients} and will retry: {error}"))
         }
-        EvictionStep::Succeeded => ("succeeded", format!("evicted {clients}")),
-        EvictionStep::Failed(error) => ("failed", format!("failed to evict {clients}: {error}")),
+        EvictionStep::Succeeded => (EvictionEventStep::Succeeded, format!("evicted {clients}")),
+        EvictionStep::Failed(error) => {
+            (EvictionEventStep::Failed, format!("failed to evict {clients}: {error}"))
+        }
         EvictionStep::Canceled { .. } => (
-            "canceled",
+            EvictionEventStep::Canceled,
             format!(
                 "canceled the eviction of {clients} because the node is back in service, the node \
                  no longer exists, or the configuration changed"
             ),
         ),
         EvictionStep::Skipped(server) => (
-            "skipped",
+            EvictionEventStep::Skipped,
             format!("skipped evicting {clients} because nameserver {server} has already evicted them"),
         ),
     }

@@ -76,12 +76,7 @@ impl Fleet {
             member.commands_to_store(time)
         });
         self.persist_file(FLEET_COMMANDS_FILE, move |state| state::write_fleet_commands(state, &commands));
-        let actor = AuditActor {
-            name: envelope.who.clone(),
-            // Do not reword: incident reports parse `server NAME` from stored history.
-            origin: format!("server {}", envelope.author),
-            token_name: None,
-        };
+        let actor = AuditActor::on_peer(&envelope.who, &envelope.author);
         let mut request = json!(envelope.command);
         request["why"] = envelope.why.clone().into();
         audit_log.record(audit_action(&envelope.command), actor, request, outcome).await;

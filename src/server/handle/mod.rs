@@ -20,9 +20,11 @@ use crate::removal_guard::OperatorConfirmation;
 use crate::requests::PublisherRequest;
 use crate::requests::git_sync::GitSyncCommand;
 use steerdns_core::health::overrides::OverrideChange;
+use steerdns_core::observability::alert::message::format_rfc3339;
 use steerdns_io::admin::backend::AuditContext;
 use steerdns_io::admin::error::AdminError;
 use steerdns_io::admin::requests::{OverrideRequest, ReloadRequest, RemoveServerRequest, RollbackRequest};
+use steerdns_io::admin::responses::{ChangeOutcome, ResolvedParameters};
 use steerdns_io::clock::unix_now;
 
 /// Sends requests to a running server from any thread. Every change is recorded in the audit log with its
@@ -85,14 +87,14 @@ impl ServerHandle {
         &self,
         request: RollbackRequest,
         audit: AuditContext,
-    ) -> Result<String, AdminError> {
+    ) -> Result<ChangeOutcome, AdminError> {
         let result = self.apply_rollback(request).await;
-        self.context.audit_log.record_change("rollback", audit, result).await
+        self.context.audit_log.record_outcome("rollback", audit, result).await
     }
 
     /// Rolls the configuration back to an earlier git commit, or resumes following the branch, and replicates
     /// that to the fleet unless the request is for this server only. Returns the reply for the operator.
-    async fn apply_rollback(&self, request: RollbackRequest) -> Result<String, AdminError> {
+    async fn apply_rollback(&self, request: RollbackRequest) -> Result<ChangeOutcome, AdminError> {
         let no_git_message = "nothing to roll back: `[git]` is not configured in steerdns.toml";
         let git_sync = self.context.git_sync.as_ref().ok_or_else(|| AdminError::conflict(no_git_message))?;
         let (reply, result) = oneshot::channel();
@@ -101,8 +103,13 @@ impl ServerHandle {
         let (operator, reason) = (sanitize_line(&request.who), sanitize_line(&request.why));
         git_sync.send(GitSyncCommand::Rollback(request, reply));
         let message = result.await.unwrap_or_else(|_| Err(shutting_down()))?;
+        let pin = self.context.stats.state.repository_state().and_then(|git_status| git_status.pin.clone());
+        let resolved =
+            pin.map(|pin| ResolvedParameters { commit: Some(pin.id.to_string()), ..Default::default() });
         // Take the fleet lock only now, because git can be slow and a drain must not wait for it.
-        let Some(fleet) = fleet else { return Ok(self.append_fleet_warning(message, local_only)) };
+        let Some(fleet) = fleet else {
+            return Ok(ChangeOutcome { outcome: self.append_fleet_warning(message, local_only), resolved });
+        };
         let fleet_guard = fleet.lock_commands().await;
         let git_status = self.context.stats.state.repository_state();
         let replication = fleet_guard.propagate_rollback(
@@ -110,7 +117,7 @@ impl ServerHandle {
             &operator,
             &reason,
         );
-        Ok(format!("{message}\n{}", replication.await))
+        Ok(ChangeOutcome { outcome: format!("{message}\n{}", replication.await), resolved })
     }
 
     /// Removes a server from the fleet, and records this in the audit log.
@@ -148,14 +155,14 @@ impl ServerHandle {
         &self,
         request: &OverrideRequest,
         audit: AuditContext,
-    ) -> Result<String, AdminError> {
+    ) -> Result<ChangeOutcome, AdminError> {
         let result = self.apply_override(request).await;
-        self.context.audit_log.record_change("override", audit, result).await
+        self.context.audit_log.record_outcome("override", audit, result).await
     }
 
     /// Validates and applies an operator's request to set or clear a node override (such as a drain), and
     /// replicates it to the fleet unless it is for this server only. Returns the reply for the operator.
-    async fn apply_override(&self, request: &OverrideRequest) -> Result<String, AdminError> {
+    async fn apply_override(&self, request: &OverrideRequest) -> Result<ChangeOutcome, AdminError> {
         let mut change =
             validate_request(request, Instant::now(), unix_now()).map_err(AdminError::invalid)?;
         let fleet_guard = match self.fleet.wait_for_join().await.filter(|_| !request.here) {
@@ -188,6 +195,7 @@ impl ServerHandle {
                 "the change was applied, but its impact could not be determined: {error}"
             )))
         })?;
+        let resolved = Some(resolved_parameters(&change));
         if let OverrideChange::Set(runtime) = change {
             let handle = self.clone();
             let line = tokio::task::spawn_blocking(move || handle.describe_cache_time(&runtime)).await;
@@ -195,10 +203,11 @@ impl ServerHandle {
                 message = format!("{message}\n{line}");
             }
         }
-        match replication {
-            Some(replication) => Ok(format!("{message}\n{replication}")),
-            None => Ok(self.append_fleet_warning(message, request.here)),
-        }
+        let outcome = match replication {
+            Some(replication) => format!("{message}\n{replication}"),
+            None => self.append_fleet_warning(message, request.here),
+        };
+        Ok(ChangeOutcome { outcome, resolved })
     }
 
     /// Appends a warning to the operator's reply `message` if a change reached only this server because it
@@ -214,4 +223,13 @@ impl ServerHandle {
             None => message,
         }
     }
+}
+
+fn resolved_parameters(change: &OverrideChange) -> ResolvedParameters {
+    let (target, start) = match change {
+        OverrideChange::Set(runtime) => (&runtime.target, runtime.scheduled_start),
+        OverrideChange::Clear(target, _) => (target, None),
+    };
+    let begins = start.map(|start| format_rfc3339(Duration::from_millis(start.unix_ms)));
+    ResolvedParameters { target: Some(target.to_string()), begins, commit: None }
 }

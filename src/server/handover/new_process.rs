@@ -79,7 +79,7 @@ impl PredecessorProcess {
         let PredecessorInfo { pid, version, who, from, params, .. } = predecessor;
         let outcome =
             format!("replaced process {pid} ({version}) with process {} ({VERSION})", std::process::id());
-        let audit = AuditContext { actor: AuditActor { name: who, origin: from, token_name: None }, params };
+        let audit = AuditContext { actor: AuditActor::new(who, from), params };
         let (tracker, channel) = (Arc::clone(&server.handle.handover), self.channel);
         server.runtime.spawn(async move {
             // The old process closes the channel once it has stopped answering.

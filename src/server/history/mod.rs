@@ -16,7 +16,6 @@ pub(crate) mod recorder;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, OnceLock};
 
-use serde::Deserialize;
 use serde_json::Value;
 
 use crate::identity::member_name;
@@ -26,11 +25,8 @@ use crate::stats::ServerStats;
 use steerdns_config::server::ServerConfig;
 use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::base::time::duration_to_millis;
-use steerdns_core::observability::alert::condition::sanitize_line;
 use steerdns_core::observability::alert::message::parse_rfc3339;
-use steerdns_core::observability::alert::notification::AlertEvent;
-use steerdns_core::observability::history::entry::{AlertRecord, AuditSummary, HistoryEntry, HistoryEvent};
-use steerdns_io::admin::events::EventKind;
+use steerdns_core::observability::history::entry::{AuditSummary, HistoryEntry, HistoryEvent};
 use steerdns_io::clock::unix_now;
 use steerdns_io::state::{self, HISTORY_DIR};
 
@@ -89,8 +85,8 @@ impl HistoryWriter {
         let history = Arc::<HistoryWriter>::default();
         history.record(HistoryEvent::Start);
         let weak = Arc::downgrade(&history);
-        stats.events().set_tap(move |kind, message, details| {
-            if let Some((history, event)) = weak.upgrade().zip(event_to_entry(kind, message, details)) {
+        stats.events().set_tap(move |payload| {
+            if let Some((history, event)) = weak.upgrade().zip(HistoryEvent::from_payload(payload)) {
                 history.record(event);
             }
         });
@@ -218,45 +214,22 @@ impl HistoryQueue {
     }
 }
 
-/// Converts an event from the server's event stream to an entry in the history behind `steerdns report`.
-/// Returns `None` if the history's outage entries or the audit log already cover it.
-fn event_to_entry(kind: EventKind, message: &str, details: &Value) -> Option<HistoryEvent> {
-    let event =
-        || Some(HistoryEvent::Event { event_kind: kind.as_str().into(), what: sanitize_line(message) });
-    match kind {
-        EventKind::Alert => Some(HistoryEvent::Alert(Box::new(AlertRecord {
-            alert: details["alert"].as_str()?.into(),
-            event: AlertEvent::deserialize(&details["event"]).ok()?,
-            summary: sanitize_line(message),
-        }))),
-        // A scheduled override starts without a command.
-        EventKind::Override if details["became"] == "given" || details["became"] == "expired" => event(),
-        EventKind::Start
-        | EventKind::Service
-        | EventKind::Failback
-        | EventKind::Rejected
-        | EventKind::Commit
-        | EventKind::Inventory
-        | EventKind::Drill
-        | EventKind::Vantage => event(),
-        EventKind::Override
-        | EventKind::Verdict
-        | EventKind::Reload
-        | EventKind::Eviction
-        | EventKind::Certificate
-        | EventKind::Lost => None,
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use steerdns_core::observability::history::entry::StoredEvent;
     use steerdns_core::observability::history::server_log::ServerLog;
 
     #[test]
     fn queue_is_bounded_and_dropped_entries_are_counted() {
         let history = HistoryWriter::default();
-        let long = || HistoryEvent::Event { event_kind: "drill".into(), what: "x".repeat(1 << 20) };
+        let long = || {
+            HistoryEvent::Event(Box::new(StoredEvent {
+                kind: "drill".into(),
+                message: "x".repeat(1 << 20),
+                details: None,
+            }))
+        };
         history.record_all((0..20).map(|_| long()).chain([HistoryEvent::Alive]));
         assert!(lock_ignore_poison(&history.queue).lines.len() <= MAX_QUEUED_BYTES);
         let directory = tempfile::tempdir().unwrap();

@@ -147,9 +147,7 @@ impl UpdateCommitter {
     pub(crate) async fn audit_remote_changes(self, changed: Vec<Arc<RrsetWrite>>) {
         for change in changed.chunk_by(|a, b| a.author == b.author) {
             let ChangeAuthor { who, server, .. } = &*change[0].author;
-            // Do not reword: incident reports parse `server NAME` from stored history.
-            let actor =
-                AuditActor { name: who.to_string(), origin: format!("server {server}"), token_name: None };
+            let actor = AuditActor::on_peer(who, server);
             let action = if acme_journal::is_acme_challenge(&change[0]) { "challenge" } else { "update" };
             self.auditor.audit_change(action, &actor, &serde_json::Value::Null, change).await;
         }

@@ -1,19 +1,14 @@
-//! Failback: persists its state, logs its events, and describes the effect of `clear` on clients.
+//! Failback: persists its state, logs client limits, and describes the effect of `clear` on clients.
 #![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
 use std::path::Path;
 use std::time::{Instant, SystemTime};
 
-use serde_json::json;
-
 use crate::state_writer::StateWriter;
-use crate::stats::ServerStats;
 use steerdns_config::text::duration;
 use steerdns_core::authority::publisher::Publisher;
-use steerdns_core::authority::publisher::changes::{ClientLimitEvent, FailbackEvent};
+use steerdns_core::authority::publisher::changes::ClientLimitEvent;
 use steerdns_core::health::overrides::{ClearScope, NodeSelector};
-use steerdns_io::admin::events::EventKind;
-use steerdns_io::clock::unix_now;
 use steerdns_io::state::{self, FAILBACKS_FILE};
 
 /// Returns one line for the operator about each failed cluster that is waiting for manual failback and gets
@@ -52,22 +47,6 @@ pub(crate) fn persist_failbacks(state_writer: &StateWriter, state_dir: &Path, pu
     state_writer.enqueue(FAILBACKS_FILE, move || {
         state::write_failbacks(&state_dir, &stored, now).map_err(|error| error.to_string())
     });
-}
-
-/// Logs that a failed cluster has recovered but gets no clients until an operator clears it, or that its
-/// clients are returning, and adds this to the event stream.
-pub(crate) fn log_failback(event: &FailbackEvent, stats: &ServerStats) {
-    let FailbackEvent { cluster, is_held_back } = event;
-    let message = match is_held_back {
-        true => format!(
-            "cluster {cluster} has recovered and is awaiting manual failback; run `steerdns clear {cluster}` \
-             to move its clients back"
-        ),
-        false => format!("clients are failing back to cluster {cluster}"),
-    };
-    tracing::warn!(target: "steerdns::server::failback", %cluster, "{message}");
-    let details = json!({ "cluster": &**cluster, "held_back": is_held_back });
-    stats.events().publish(unix_now(), EventKind::Failback, &message, details);
 }
 
 /// Logs that a cluster's client limit was lowered or lifted.

@@ -12,6 +12,8 @@ use super::requested_start_time;
 use crate::stats::ServerStats;
 use steerdns_config::text::duration;
 use steerdns_core::health::overrides::OverrideEntry;
+use steerdns_core::observability::history::entry::replicating_server;
+use steerdns_core::observability::legacy;
 use steerdns_io::admin::requests::OverrideRequest;
 use steerdns_io::clock::unix_now;
 use steerdns_io::state::{self, OVERRIDES_FILE};
@@ -64,15 +66,15 @@ fn replay_overrides(
     now: Duration,
 ) -> BTreeMap<(String, String), (OverrideRequest, Option<Duration>)> {
     let mut overrides = BTreeMap::new();
-    for entry in audit.iter().filter(|entry| entry["what"] == "override" && entry["done"] == true) {
+    let changes = audit.iter().filter(|entry| entry["what"] == "override" && entry["done"] == true);
+    // A replicated change is logged as a fleet command, not as a request, and its author still has it.
+    for entry in changes.filter(|entry| replicating_server(entry).is_none()) {
         let Ok(mut request) = serde_json::from_value::<OverrideRequest>(entry["asked"].clone()) else {
             continue;
         };
-        // The result text starts with the resolved target: `sin/sin-1 (1 node): drain …` or
-        // `sin/sin-1: override cleared`.
-        let outcome = entry["outcome"].as_str().unwrap_or_default();
-        let target = outcome.split(" (").next().and_then(|first| first.split(": ").next());
-        let target = target.filter(|target| !target.is_empty()).unwrap_or(&request.target).to_owned();
+        let target = entry["resolved"]["target"].as_str();
+        let target = target.or_else(|| legacy::parse_override_target(entry["outcome"].as_str()?));
+        let target = target.unwrap_or(&request.target).to_owned();
         if request.verdict == "clear" {
             overrides.retain(|(other, _), _| *other != target);
             continue;

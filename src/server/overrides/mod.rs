@@ -12,11 +12,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
-use serde_json::json;
-
 use crate::error::ReplySender;
 use crate::state_writer::StateWriter;
-use crate::stats::ServerStats;
 use steerdns_config::clusters::selectors::resolve_selector;
 use steerdns_config::text::duration;
 use steerdns_core::authority::impact::clients::{describe_names_losing_answers, find_routes_losing_answers};
@@ -27,14 +24,11 @@ use steerdns_core::authority::publisher::Publisher;
 use steerdns_core::authority::snapshot::Snapshot;
 use steerdns_core::base::text::{format_count, format_list, format_time_span, to_single_line};
 use steerdns_core::health::overrides::{
-    ClearScope, MAX_OVERRIDES, MAX_TEXT_CHARS, NodeSelector, OverrideChange, OverrideEvent, OverrideStage,
-    RuntimeOverride, ScheduledStart,
+    ClearScope, MAX_OVERRIDES, MAX_TEXT_CHARS, NodeSelector, OverrideChange, RuntimeOverride, ScheduledStart,
 };
 use steerdns_core::topology::cluster::{ClusterId, OverrideKind};
 use steerdns_io::admin::error::AdminError;
-use steerdns_io::admin::events::EventKind;
 use steerdns_io::admin::requests::OverrideRequest;
-use steerdns_io::clock::unix_now;
 use steerdns_io::state::{self, OVERRIDES_FILE};
 
 /// Maximum duration of an override. A longer one must be open-ended or set in the configuration.
@@ -42,11 +36,6 @@ const MAX_OVERRIDE_DURATION: Duration = Duration::from_secs(366 * 86_400);
 
 /// Maximum number of targets listed in a message.
 const MAX_LISTED_TARGETS: usize = 5;
-
-/// Suffix of the error for an override that would leave a service without nodes, when
-/// `[reload] losses = "hold"` is set. The CLI matches on it, so it is part of the control protocol:
-/// rewording it affects a CLI and a server of different versions.
-pub const CONFIRMATION_HINT: &str = "pass `--yes` to confirm";
 
 /// The effect of an override on clients. The publishing task only builds the snapshots without and with the
 /// override. Comparing them is slow with thousands of services, so the request handler does that on a
@@ -85,7 +74,8 @@ impl OverrideEffect {
     /// Formats the error that tells an operator that an override (such as a drain) was not applied because it
     /// removes the last node of a service, and how to confirm it.
     pub(crate) fn format_confirmation_error(&self) -> String {
-        format!("{} (not applied){}\n{CONFIRMATION_HINT}", self.summary, self.warnings)
+        // The commands of earlier releases recognize this error by its last line.
+        format!("{} (not applied){}\npass `--yes` to confirm", self.summary, self.warnings)
     }
 
     /// Returns the reply to an operator who set or cleared a node override: what changed, where clients move,
@@ -238,7 +228,7 @@ pub(crate) fn prepare_change(
                     format_time_span(delay)
                 )
             });
-            // Keep the prefix `TARGET (`: `replay_overrides` parses it from the audit log.
+            // `drain --wait` of earlier releases reads the prefix `TARGET (` and the start time.
             let summary = format!("{} ({count}): {} {start}{end}", entry.target, entry.kind.keyword());
             let simulate =
                 |kind| publisher.simulate_override(&RuntimeOverride { kind, ..entry.clone() }, entry.since);
@@ -286,7 +276,6 @@ pub(crate) fn prepare_change(
                     let is_match =
                         |entry: &&Arc<RuntimeOverride>| is_in_scope(entry) && entry.target == *target;
                     let is_active = overrides.active_overrides().any(|entry| is_match(&entry));
-                    // Keep the prefix `TARGET: `: `replay_overrides` parses it from the audit log.
                     let cleared =
                         is_active.then(|| format!("{target}: override cleared; health checks apply again"));
                     let canceled = overrides.scheduled_overrides().filter(is_match).map(|entry| {
@@ -446,29 +435,6 @@ fn describe_shortfalls(
     }
     let removes_last_node = !unserved.is_empty();
     (warnings, removes_last_node)
-}
-
-/// Logs that an operator's node override (such as a drain) was set, was cleared or expired, and adds this to
-/// the event stream.
-pub(crate) fn log_override_event(event: &OverrideEvent, stats: &ServerStats) {
-    let entry = &event.runtime;
-    let (target, who, why) = (&entry.target, &entry.operator, &entry.reason);
-    let (kind, stage) = (entry.kind.keyword(), event.stage.as_str());
-    let start = entry.scheduled_start.filter(|_| event.stage == OverrideStage::Scheduled);
-    let start = start
-        .map_or_else(String::new, |start| format!(" at {}", start_time::format_start_time(start.unix_ms)));
-    // Two of the released stage names read badly in a sentence.
-    let action = match event.stage {
-        OverrideStage::Active => "applied",
-        OverrideStage::Expiring => "expiring soon",
-        OverrideStage::Scheduled | OverrideStage::Expired | OverrideStage::Cleared => stage,
-    };
-    let message = format!("override {action}: {target} {kind}{start}");
-    tracing::warn!(target: "steerdns::server::overrides", nodes = %target, verdict = %kind, %who, %why, "{message}");
-    let details = json!({
-        "target": target.to_string(), "verdict": kind, "became": stage, "who": &**who, "why": &**why,
-    });
-    stats.events().publish(unix_now(), EventKind::Override, &message, details);
 }
 
 /// Queues a write of all operator overrides (such as drains) to the state directory. If `pending_reply` is

@@ -4,19 +4,14 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use serde_json::{Value, json};
-
-use crate::inventory::report::log_membership_event;
-use crate::overrides;
 use crate::overrides::failback;
 use crate::stats::ServerStats;
 use steerdns_config::text::duration;
 use steerdns_core::authority::publisher::changes::StateChanges;
-use steerdns_core::base::text::format_count;
-use steerdns_core::health::scheduler::{IsolationEvent, TargetResult};
-use steerdns_core::health::target::ProbeSpec;
+use steerdns_core::health::overrides::OverrideEvent;
+use steerdns_core::health::scheduler::TargetResult;
 use steerdns_core::health::verdict::ProbeResult;
-use steerdns_io::admin::events::EventKind;
+use steerdns_core::observability::event::EventPayload;
 use steerdns_io::clock::unix_now;
 
 /// Minimum interval, per check, between log messages about probes that cannot run on this machine.
@@ -25,127 +20,62 @@ const LOCAL_FAILURE_LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// Logs the changes that came with a new snapshot, such as node health changes and expiring TLS certificates,
 /// counts them in `stats`, and adds them to the event stream.
 pub(crate) fn report_state_changes(changes: &StateChanges, stats: &ServerStats, now: Instant) {
-    let emit = |kind, message: &str, details| stats.events().publish(unix_now(), kind, message, details);
+    let emit = |payload| stats.events().publish(unix_now(), &payload);
     for certificate in &changes.certificates {
-        let (key, days) = (&certificate.spec.key, certificate.remaining.as_secs() / 86_400);
-        let address = certificate.spec.format_address();
-        let Some(threshold) =
-            certificate.spec.check.kind.tls().map(|tls| duration::format_duration(tls.expires_within))
-        else {
-            continue;
-        };
-        let status = match certificate.renewed {
-            true => "TLS certificate was renewed".into(),
-            false => format!("TLS certificate expires within {threshold}; renew it"),
-        };
-        let message = format!("{}: {status}", format_target(&certificate.spec));
-        if certificate.renewed {
-            tracing::info!(
-                target: "steerdns::server::telling",
-                cluster = %key.cluster, node = %key.node, address = %address, check = %key.check, days, "{message}"
-            );
-        } else {
-            tracing::warn!(
-                target: "steerdns::server::telling",
-                cluster = %key.cluster, node = %key.node, address = %address, check = %key.check, days, "{message}"
-            );
-        }
-        let mut details = target_details(&certificate.spec);
-        details["days_left"] = days.into();
-        emit(EventKind::Certificate, &format!("{}/{}: {status}", key.cluster, key.node), details);
+        let Some(tls) = certificate.spec.check.kind.tls() else { continue };
+        emit(EventPayload::Certificate {
+            target: (&*certificate.spec).into(),
+            days_left: certificate.remaining.as_secs() / 86_400,
+            expires_within: (!certificate.renewed).then(|| duration::format_duration(tls.expires_within)),
+        });
     }
     for outage in &changes.all_down {
-        let family = outage.family.rtype();
-        let (service, others) = (&outage.service, outage.other_count);
-        let more = match others {
-            0 => String::new(),
-            _ => format!(" (and {})", format_count(others, "other service")),
-        };
-        let family_name = outage.family.name();
-        let message = match outage.is_down {
-            true => format!("all {family_name} nodes of service `{service}`{more} are down"),
-            false => format!("{family_name} nodes are available again for service `{service}`{more}"),
-        };
-        if outage.is_down {
-            tracing::error!(target: "steerdns::server::telling", %service, family, others, "{message}");
-        } else {
-            tracing::info!(target: "steerdns::server::telling", %service, family, others, "{message}");
-        }
-        let details = json!({ "service": service.to_string(), "family": family, "others": others, "down": outage.is_down });
-        emit(EventKind::Service, &message, details);
+        emit(EventPayload::Service {
+            service: outage.service.to_string(),
+            family: outage.family.rtype().into(),
+            others: outage.other_count,
+            down: outage.is_down,
+            family_name: outage.family.name(),
+        });
     }
-    changes.overrides.iter().for_each(|override_event| overrides::log_override_event(override_event, stats));
-    changes.failbacks.iter().for_each(|failback_event| failback::log_failback(failback_event, stats));
+    for OverrideEvent { runtime, stage } in &changes.overrides {
+        emit(EventPayload::Override {
+            target: runtime.target.to_string(),
+            verdict: runtime.kind.keyword().into(),
+            stage: *stage,
+            who: runtime.operator.to_string(),
+            why: runtime.reason.to_string(),
+            start: runtime.scheduled_start.map(|start| Duration::from_millis(start.unix_ms)),
+        });
+    }
+    for event in &changes.failbacks {
+        emit(EventPayload::Failback { cluster: event.cluster.to_string(), held_back: event.is_held_back });
+    }
     changes.client_limits.iter().for_each(failback::log_client_limit);
-    changes.memberships.iter().for_each(|membership_event| log_membership_event(membership_event, stats));
+    changes.memberships.iter().cloned().map(EventPayload::Inventory).for_each(emit);
     for isolation in &changes.isolation {
-        let IsolationEvent {
-            family,
-            began,
-            recently_failed: fallen,
-            failing_canaries: failing,
-            connectivity_loss: network_error,
-        } = isolation;
-        let family = family.name();
-        let (fallen, targets, canaries, of) = (fallen.count, fallen.total, failing.count, failing.total);
-        let message = match (began, network_error) {
-            (true, Some(network_error)) => {
-                format!("{network_error}; using the last known health status")
-            }
-            (true, None) => format!(
-                "possible network isolation: {fallen}/{targets} {family} probe targets failed at the same \
-                 time and {canaries}/{of} canaries are failing; using the last known health status"
-            ),
-            (false, _) => {
-                format!(
-                    "{family} network isolation is no longer suspected; health checks are in effect again"
-                )
-            }
-        };
-        if *began {
-            tracing::error!(target: "steerdns::server::telling", family, fallen, targets, canaries, of, "{message}");
-        } else {
-            tracing::warn!(target: "steerdns::server::telling", family, "{message}");
-        }
-        emit(EventKind::Vantage, &message, json!({ "doubts": began, "family": family }));
+        emit(EventPayload::Isolation {
+            is_suspected: isolation.began,
+            family: isolation.family.name().into(),
+            failed_targets: isolation.recently_failed,
+            failing_canaries: isolation.failing_canaries,
+            network_error: isolation.connectivity_loss.as_ref().map(ToString::to_string),
+        });
     }
     for (spec, failure) in &changes.deferred_failures {
         stats.metrics.record_delayed_failure(spec, failure, now);
     }
     for transition in &changes.verdicts {
-        let (key, address) = (&transition.spec.key, transition.spec.format_address());
-        let cause = transition.cause.as_ref().map(ToString::to_string).unwrap_or_default();
-        let (from, to) = (transition.from.as_str(), transition.to.as_str());
-        let [old_name, new_name] = transition.display_names();
-        let summary = format!("{}: {old_name} -> {new_name}", format_target(&transition.spec));
-        tracing::info!(
-            target: "steerdns::server::telling",
-            cluster = %key.cluster, node = %key.node, address = %address, check = %key.check, verdict = %to, %cause,
-            "{summary}"
-        );
-        let suffix = if cause.is_empty() || to == "up" { String::new() } else { format!(": {cause}") };
-        let message = format!("{summary}{suffix}");
-        let mut details = target_details(&transition.spec);
-        (details["from"], details["to"], details["cause"]) = (from.into(), to.into(), cause.into());
-        if transition.was_starting {
-            details["starting"] = true.into();
-        }
-        emit(EventKind::Verdict, &message, details);
+        emit(EventPayload::Verdict {
+            target: (&*transition.spec).into(),
+            from: transition.from.as_str().into(),
+            to: transition.to.as_str().into(),
+            cause: transition.cause.as_ref().map(ToString::to_string).unwrap_or_default(),
+            starting: transition.was_starting,
+            display_names: transition.display_names(),
+        });
         stats.metrics.record_verdict_change(transition, now);
     }
-}
-
-/// Formats a probe target as the subject of a message, such as `sin/sin-1 192.0.2.11 (health check "edge")`.
-fn format_target(spec: &ProbeSpec) -> String {
-    let key = &spec.key;
-    format!("{}/{} {} (health check \"{}\")", key.cluster, key.node, spec.format_address(), key.check)
-}
-
-/// Returns the JSON fields that identify a health check in an event: `cluster`, `node`, `address` and
-/// `check`.
-fn target_details(spec: &ProbeSpec) -> Value {
-    let key = &spec.key;
-    json!({ "cluster": &*key.cluster, "node": &*key.node, "address": spec.format_address(), "check": &*key.check })
 }
 
 /// Logs probes that cannot run on this machine. There can be many, so each check is logged at most once per

@@ -248,7 +248,7 @@ impl PublishingTask {
                     && self.reloader.active_config.reload.removal_policy == RemovalPolicy::Hold;
                 match overrides::prepare_change(&self.publisher, change) {
                     Ok((_, effect)) if needs_confirmation && effect.removes_last_node => {
-                        _ = reply.send(Err(AdminError::conflict(effect.format_confirmation_error())))
+                        _ = reply.send(Err(AdminError::unconfirmed(effect.format_confirmation_error())))
                     }
                     Ok((change, effect)) => {
                         self.publisher.handle_event(PublisherEvent::Override(change), now);

@@ -45,15 +45,14 @@ use crate::traffic::drill::DrillRunner;
 use crate::traffic::prober::ProberHandle;
 use crate::transfers::secondary_monitor;
 use crate::transfers::zone_export::{self, NotifySender};
-use serde_json::json;
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::sync::{Arc, mpsc as std_mpsc};
 use std::time::{Duration, Instant};
 use steerdns_core::authority::snapshot::SnapshotCell;
 use steerdns_core::fleet::lifecycle::Lifecycle;
+use steerdns_core::observability::event::{EventPayload, RejectionOccasion};
 use steerdns_io::admin::backend::SharedBackend;
-use steerdns_io::admin::events::EventKind;
 use steerdns_io::admin::responses::ReplaceState;
 use steerdns_io::clock::unix_now;
 use steerdns_net::socket_pool::SocketPool;
@@ -292,13 +291,12 @@ fn spawn_background_tasks(
 /// Adds a start event that lists `listeners` to the server's event stream. If `is_accepted` is false, also
 /// reports that the configuration on disk was rejected and the last good one is used instead.
 fn emit_start_events(snapshot_cell: &SnapshotCell, stats: &ServerStats, listeners: &str, is_accepted: bool) {
-    let version = &snapshot_cell.load().plan.settings.version;
-    let started = format!("{version} started: {listeners}");
-    stats.events().publish(unix_now(), EventKind::Start, &started, json!({}));
+    let version = snapshot_cell.load().plan.settings.version.clone();
+    stats.events().publish(unix_now(), &EventPayload::Start { version, listeners: listeners.into() });
     if !is_accepted {
         stats.metrics.record_reload(false, Instant::now());
-        let message = "the configuration was rejected at startup; running the last known good configuration";
-        stats.events().publish(unix_now(), EventKind::Rejected, message, json!({}));
+        let payload = EventPayload::Rejected { commit: None, occasion: RejectionOccasion::Startup };
+        stats.events().publish(unix_now(), &payload);
     }
 }
 

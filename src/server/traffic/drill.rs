@@ -7,7 +7,6 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
-use serde_json::json;
 use tokio::sync::watch;
 
 use super::drill_targets::{matching_addresses, resolve_selectors};
@@ -23,10 +22,10 @@ use steerdns_core::health::drill::{DRILL_POLL_TIMEOUT, DrilledNodes, MAX_DRILL_D
 use steerdns_core::health::overrides::MAX_TEXT_CHARS;
 use steerdns_core::health::target::TargetKey;
 use steerdns_core::health::verdict::Verdict;
+use steerdns_core::observability::event::EventPayload;
 use steerdns_core::steering::choose::PoolStatus;
 use steerdns_core::topology::cluster::{IpFamily, format_address};
 use steerdns_io::admin::error::AdminError;
-use steerdns_io::admin::events::EventKind;
 use steerdns_io::admin::requests::DrillRequest;
 use steerdns_io::admin::responses::{
     DrillAddressTimes, DrillDescription, DrillService, DrillState, DrillStatus, DrillTargetTimes,
@@ -278,13 +277,8 @@ impl DrillRunner {
     /// Logs a message about a drill (a simulated node failure) and adds it to the event stream. `kill` names
     /// the affected nodes, and `who` the operator.
     fn log_event(&self, kill: &str, who: &str, message: &str) {
-        tracing::warn!(target: "steerdns::server::drilling", %kill, %who, "{message}");
-        self.stats.events().publish(
-            unix_now(),
-            EventKind::Drill,
-            message,
-            json!({ "kill": kill, "who": who }),
-        );
+        let payload = EventPayload::Drill { kill: kill.into(), who: who.into(), description: message.into() };
+        self.stats.events().publish(unix_now(), &payload);
     }
 
     /// Records when the nodes in a drill (a simulated failure) change health, and when their addresses leave

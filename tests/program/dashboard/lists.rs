@@ -184,6 +184,24 @@ fn unreachable_nameservers_come_first_and_differences_are_named() {
 }
 
 #[test]
+fn fleet_with_local_overrides_is_not_shown_as_in_sync() {
+    let render_fleet = |ours: u64, theirs: u64| {
+        let server =
+            |name: &str, count: u64| json!({ "server": name, "heard": true, "local_overrides": count });
+        render(&json!({ "fleet": { "servers": [server("ns1", ours), server("ns2", theirs)] } }), "")
+    };
+    let page = render_fleet(0, 0);
+    assert!(page.contains(">in sync<") && !page.contains("Out of sync") && !page.contains("local override"));
+    for (page, row) in [(render_fleet(2, 0), 1), (render_fleet(0, 2), 2)] {
+        assert!(page.contains("<a href=\"#fleet\">Out of sync</a>"), "{page}");
+        let section = text_between(&page, "<section id=\"fleet\"", "</section>");
+        let rows: Vec<&str> = section.split("<tbody").collect();
+        assert!(rows[0].contains("Out of sync: local overrides."), "{section}");
+        assert!(rows[row].contains("2 local overrides") && !rows[row].contains("in sync"), "{section}");
+    }
+}
+
+#[test]
 fn page_stays_small_when_500_clusters_and_5000_nodes_are_down() {
     let names: Vec<String> = (0..500).map(|n| format!("c{n}")).collect();
     let for_each = |make: fn(&str) -> Value| names.iter().map(|name| make(name)).collect::<Vec<_>>();

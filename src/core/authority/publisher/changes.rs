@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
+
 use crate::dns::wire::name::Name;
 use crate::dns::zone::version::ZoneVersion;
 use crate::health::overrides::OverrideEvent;
@@ -48,7 +50,7 @@ pub struct StateChanges {
 
 /// A change to the nodes that a cluster has from its inventory. All counts are zero if only names, weights or
 /// ports changed, or if the first list is empty.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MembershipEvent {
     /// The cluster's key.
     pub cluster: Arc<str>,

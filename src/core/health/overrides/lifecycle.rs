@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use serde::{Deserialize, Serialize};
+
 use super::RuntimeOverride;
 
 /// An override's transition to a new stage.
@@ -14,13 +16,16 @@ pub struct OverrideEvent {
 }
 
 /// The stages of an override.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
 pub enum OverrideStage {
     /// The override will start later.
     Scheduled,
     /// The override is now in effect.
+    #[serde(rename = "given")]
     Active,
     /// The override will expire soon.
+    #[serde(rename = "ending")]
     Expiring,
     /// The override has expired.
     Expired,

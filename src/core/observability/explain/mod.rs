@@ -11,7 +11,8 @@ use std::time::{Duration, Instant};
 use serde::Serialize;
 
 use self::dominant_prefix::find_dominant_part;
-use self::ranking::{ExplainedCluster, ExplainedPath, explain_ranked_list};
+pub use self::ranking::{ExplainedCluster, ExplainedNode};
+use self::ranking::{ExplainedPath, explain_ranked_list};
 use self::ttl::explain_ttl;
 use crate::authority::plan::{ClientMapping, Plan, ServiceRoute};
 use crate::authority::snapshot::Snapshot;
@@ -30,7 +31,7 @@ use crate::topology::geo::sources::SourceLookup;
 use crate::topology::geo::subnet_locations::{SubnetLocations, SubnetSegment};
 
 /// Everything that led to an answer.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Default, Serialize)]
 pub struct AnswerExplanation {
     /// The service.
     pub service: String,

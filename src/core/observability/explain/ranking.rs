@@ -22,7 +22,7 @@ use crate::steering::rules::QualityWeight;
 use crate::topology::cluster::ClusterId;
 
 /// A cluster in the ranked list of an explanation.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Default, Serialize)]
 pub struct ExplainedCluster {
     /// The cluster's key.
     pub cluster: String,
@@ -59,7 +59,7 @@ pub struct ExplainedCluster {
 impl ExplainedCluster {
     /// Returns the cluster's cost to display, in ms. That is this client's own cost if known, because it
     /// matches the displayed distance, or else the mean for all clients with the same cluster order.
-    pub(super) fn display_cost_ms(&self) -> f32 {
+    pub fn display_cost_ms(&self) -> f32 {
         self.client_ms.unwrap_or(self.cost_ms)
     }
 
@@ -114,7 +114,7 @@ impl fmt::Display for ExplainedPath {
 }
 
 /// One address of a cluster in an explanation.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Default, Serialize)]
 pub struct ExplainedNode {
     /// The node's key.
     pub node: String,
@@ -144,7 +144,7 @@ pub struct ExplainedNode {
 
 impl ExplainedNode {
     /// Returns this address's health status for text output, which is `starting` while its node boots.
-    pub(super) fn display_verdict(&self) -> &'static str {
+    pub fn display_verdict(&self) -> &'static str {
         if self.is_starting { "starting" } else { self.verdict }
     }
 

@@ -5,9 +5,12 @@ use std::collections::{HashMap, HashSet, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 
-use super::entry::{AuditSummary, HISTORY_HEARTBEAT_INTERVAL, HistoryEntry, HistoryEvent, TargetOutage};
-use super::outages::REMOVED_TARGET_NOTE;
-use crate::health::overrides::NodeSelector;
+use super::entry::{
+    AuditSummary, HISTORY_HEARTBEAT_INTERVAL, HistoryEntry, HistoryEvent, StoredEvent, TargetOutage,
+};
+use crate::health::overrides::{NodeSelector, OverrideStage};
+use crate::observability::event::EventPayload;
+use crate::observability::legacy;
 
 /// How many events are kept, and separately how many reloads, overrides and starts, so that flapping nodes do
 /// not displace those from the timeline.
@@ -46,6 +49,8 @@ pub struct ActivityEvent {
 pub enum ActivitySubject {
     /// The server as a whole.
     Server,
+    /// The cluster with this key, or one of its nodes.
+    Cluster(String),
     /// The health of one of a node's addresses changed.
     Health {
         /// The cluster's key.
@@ -64,12 +69,25 @@ pub enum ActivitySubject {
 }
 
 impl ActivitySubject {
-    /// Returns which nodes an event about an operator override, such as a drain, concerns. `target` is the
-    /// override's node selector, such as `sin/sin-1`. If it is missing or invalid, the event is about the
-    /// server as a whole.
-    pub fn from_override_target(target: Option<&str>) -> ActivitySubject {
-        let selector = target.and_then(|target| NodeSelector::parse(target).ok());
-        selector.map_or(ActivitySubject::Server, ActivitySubject::Override)
+    /// Returns what the event with this payload is about.
+    pub fn from_payload(payload: EventPayload) -> ActivitySubject {
+        match payload {
+            EventPayload::Verdict { target, to, cause, .. } => {
+                ActivitySubject::Health { cluster: target.cluster, node: target.node, to, cause }
+            }
+            EventPayload::Override { target, .. } => ActivitySubject::from_override_target(&target),
+            EventPayload::Alert { alert, .. } => ActivitySubject::Alert(alert),
+            EventPayload::Failback { cluster, .. } | EventPayload::Eviction { cluster, .. } => {
+                ActivitySubject::Cluster(cluster)
+            }
+            EventPayload::Inventory(change) => ActivitySubject::Cluster(change.cluster.to_string()),
+            EventPayload::Certificate { target, .. } => ActivitySubject::Cluster(target.cluster),
+            _ => ActivitySubject::Server,
+        }
+    }
+
+    fn from_override_target(target: &str) -> ActivitySubject {
+        NodeSelector::parse(target).map_or(ActivitySubject::Server, ActivitySubject::Override)
     }
 }
 
@@ -85,6 +103,8 @@ pub struct ActivityIndex {
     events: VecDeque<Arc<ActivityEvent>>,
     /// The events of [`MARKED_KINDS`], oldest first.
     marks: VecDeque<Arc<ActivityEvent>>,
+    /// The events of overrides that took effect. The audited change that caused one replaces it.
+    applied_overrides: VecDeque<Arc<ActivityEvent>>,
     /// The outages that have not ended, with their start.
     ongoing: HashMap<OutageSubject, u64>,
     /// In the order in which they ended.
@@ -126,12 +146,7 @@ impl ActivityIndex {
                 self.add_outage(ms, *outage);
             }
             HistoryEvent::Change(change) => self.add_change(ms, *change),
-            HistoryEvent::Event { event_kind, what } => {
-                // The stored text is `override applied: TARGET KIND`, and there is no separate field.
-                let target = what.split(' ').nth(2).filter(|_| event_kind == "override");
-                let subject = ActivitySubject::from_override_target(target);
-                self.add_event(ActivityEvent { ms, kind: event_kind, message: what, subject });
-            }
+            HistoryEvent::Event(event) => self.add_stored_event(ms, *event),
             HistoryEvent::Alert(alert) => {
                 let subject = ActivitySubject::Alert(alert.alert);
                 self.add_event(ActivityEvent { ms, kind: "alert".into(), message: alert.summary, subject });
@@ -218,13 +233,14 @@ impl ActivityIndex {
     /// Applies the state of an outage that was logged at Unix time `ms`. Adds an event if the outage has just
     /// started or ended, but not if the entry only repeats or amends it.
     fn add_outage(&mut self, ms: u64, outage: TargetOutage) {
-        let TargetOutage { cluster, node, address, check, cause, down_ms, up_ms, notes, .. } = outage;
+        let TargetOutage { cluster, node, address, check, cause, down_ms, up_ms, removed, notes, .. } =
+            outage;
         let subject: OutageSubject = Arc::new([cluster, node, address, check]);
         let known_since_ms = self.ongoing.remove(&subject);
         let is_repeated = self.interrupted.remove(&subject) && down_ms < self.break_ms;
         let since_ms = known_since_ms.unwrap_or(down_ms.max(self.break_ms));
         if let Some(up_ms) = up_ms {
-            if !notes.iter().any(|note| note == REMOVED_TARGET_NOTE) {
+            if !removed && !notes.iter().any(|note| legacy::is_removal_note(note)) {
                 self.add_event(health_event(up_ms, &subject, "up", String::new()));
             }
             self.end_outage(subject, since_ms..up_ms);
@@ -236,37 +252,51 @@ impl ActivityIndex {
         self.ongoing.insert(subject, since_ms);
     }
 
+    fn add_stored_event(&mut self, ms: u64, event: StoredEvent) {
+        let payload = event.payload();
+        let is_applied = matches!(payload, Some(EventPayload::Override { stage: OverrideStage::Active, .. }));
+        let subject = payload.map_or(ActivitySubject::Server, ActivitySubject::from_payload);
+        self.add_event(ActivityEvent { ms, kind: event.kind, message: event.message, subject });
+        if is_applied && let Some(event) = self.events.back() {
+            push_bounded(&mut self.applied_overrides, Arc::clone(event), MAX_EVENTS);
+        }
+    }
+
     /// Adds an event for a change that the audit log recorded at Unix time `ms`, with its user and reason,
     /// unless the change was rejected.
     fn add_change(&mut self, ms: u64, change: AuditSummary) {
         if !change.done || UNLISTED_CHANGES.contains(&change.what.as_str()) {
             return;
         }
-        // The parameters are sorted by key, so only `yes` follows the reason, which is free text.
-        let (parameters, reason) =
-            change.parameters.split_once("why=").unwrap_or((change.parameters.as_str(), ""));
-        let message = match reason.trim_end_matches(" yes=true") {
+        let details = change.details();
+        let message = match details.why.as_str() {
             "" => format!("{} (by {})", change.outcome, change.who),
             reason => format!("{} (by {}: {reason})", change.outcome, change.who),
         };
-        let target = parameters.split(' ').find_map(|parameter| parameter.strip_prefix("target="));
-        let subject = ActivitySubject::from_override_target(target.filter(|_| change.what == "override"));
-        if subject != ActivitySubject::Server && !parameters.contains("verdict=clear") {
-            // The same override was logged a moment ago without its user and reason.
-            for events in [&mut self.events, &mut self.marks] {
-                let age = events
-                    .iter()
-                    .rev()
-                    .take_while(|event| event.ms.abs_diff(ms) <= MAX_ENTRY_DELAY_MS)
-                    .position(|event| {
-                        event.subject == subject && event.message.starts_with("override applied")
-                    });
-                if let Some(age) = age {
-                    events.remove(events.len() - 1 - age);
-                }
-            }
+        let subject = match change.what.as_str() {
+            "override" => ActivitySubject::from_override_target(&details.target),
+            _ => ActivitySubject::Server,
+        };
+        if subject != ActivitySubject::Server && details.verdict != "clear" {
+            self.remove_applied_override(ms, &subject);
         }
         self.add_event(ActivityEvent { ms, kind: change.what, message, subject });
+    }
+
+    /// Removes the event that reported the same override shortly before Unix time `ms`, without its user and
+    /// reason.
+    fn remove_applied_override(&mut self, ms: u64, subject: &ActivitySubject) {
+        let remove = |events: &mut VecDeque<Arc<ActivityEvent>>,
+                      is_match: &dyn Fn(&ActivityEvent) -> bool| {
+            let mut recent =
+                events.iter().rev().take_while(|event| event.ms.abs_diff(ms) <= MAX_ENTRY_DELAY_MS);
+            let age = recent.position(|event| is_match(event))?;
+            events.remove(events.len() - 1 - age)
+        };
+        if let Some(applied) = remove(&mut self.applied_overrides, &|event| event.subject == *subject) {
+            remove(&mut self.events, &|event| *event == *applied);
+            remove(&mut self.marks, &|event| *event == *applied);
+        }
     }
 
     /// Appends `event` to the bounded list of recent events. A reload, Git commit, override or server start
@@ -361,7 +391,14 @@ mod tests {
     fn removed_node_is_not_listed_as_recovered() {
         let index = index_of([
             (2000, outage(2000, None, &[])),
-            (3000, outage(2000, Some(3000), &[REMOVED_TARGET_NOTE])),
+            (
+                3000,
+                outage(
+                    2000,
+                    Some(3000),
+                    &["the outage ended when the node was removed or its health check was changed"],
+                ),
+            ),
         ]);
         assert_eq!(event_times(&index), [2000]);
     }
@@ -389,8 +426,8 @@ mod tests {
 
     #[test]
     fn flapping_node_neither_grows_the_index_nor_displaces_marks() {
-        let mut index =
-            index_of([(0, HistoryEvent::Event { event_kind: "start".into(), what: "started".into() })]);
+        let start = StoredEvent { kind: "start".into(), message: "started".into(), details: None };
+        let mut index = index_of([(0, HistoryEvent::Event(start.into()))]);
         for ms in (0..MAX_ENDED_OUTAGES as u64 + 10).map(|flap| flap * 10) {
             index.add_entry(HistoryEntry { ms, event: outage(ms, Some(ms + 5), &[]) });
         }

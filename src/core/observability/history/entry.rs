@@ -3,12 +3,15 @@
 
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 
 use crate::authority::impact::displaced::DisplacementReason;
+use crate::health::overrides::OverrideStage;
 use crate::observability::alert::condition::sanitize_line;
 use crate::observability::alert::notification::AlertEvent;
+use crate::observability::event::EventPayload;
+use crate::observability::legacy;
 
 /// How often a running server writes [`HistoryEvent::Alive`]. This is how precisely the log shows when a
 /// server was killed.
@@ -93,13 +96,7 @@ pub enum HistoryEvent {
     /// An entry of the audit log.
     Change(Box<AuditSummary>),
     /// An event other than an operator's change.
-    Event {
-        /// The event's kind, as `steerdns events` names it.
-        #[serde(rename = "of")]
-        event_kind: String,
-        /// The event's message.
-        what: String,
-    },
+    Event(Box<StoredEvent>),
     /// An alert fired, is still firing, or resolved.
     Alert(Box<AlertRecord>),
     /// The outcome of a notification to a receiver.
@@ -107,6 +104,69 @@ pub enum HistoryEvent {
     /// An entry written by a later release.
     #[serde(other)]
     Unknown,
+}
+
+impl HistoryEvent {
+    /// Returns the entry for a server event, or `None` if the history omits it, as it does with events that
+    /// outage entries or the audit log cover.
+    pub fn from_payload(payload: &EventPayload) -> Option<HistoryEvent> {
+        let message = || sanitize_line(&payload.message());
+        match payload {
+            EventPayload::Alert { alert, event, .. } => {
+                let record = AlertRecord { alert: alert.clone(), event: *event, summary: message() };
+                Some(HistoryEvent::Alert(record.into()))
+            }
+            // A scheduled override starts without a command.
+            EventPayload::Override { stage: OverrideStage::Active | OverrideStage::Expired, .. }
+            | EventPayload::Start { .. }
+            | EventPayload::Service { .. }
+            | EventPayload::Failback { .. }
+            | EventPayload::Rejected { .. }
+            | EventPayload::Commit { .. }
+            | EventPayload::Inventory(_)
+            | EventPayload::Drill { .. }
+            | EventPayload::Isolation { .. } => Some(HistoryEvent::Event(Box::new(StoredEvent {
+                kind: payload.kind().into(),
+                message: message(),
+                details: Some(payload.clone()),
+            }))),
+            EventPayload::Override { .. }
+            | EventPayload::Verdict { .. }
+            | EventPayload::Reload { .. }
+            | EventPayload::Eviction { .. }
+            | EventPayload::Certificate { .. }
+            | EventPayload::Lost => None,
+        }
+    }
+}
+
+/// A server event in the history.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct StoredEvent {
+    /// The event's kind, as `steerdns events` names it.
+    #[serde(rename = "of")]
+    pub kind: String,
+    /// The message in the wording of the release that stored it.
+    #[serde(rename = "what")]
+    pub message: String,
+    /// `None` in entries of earlier releases, and if a later release stored a payload that this one cannot
+    /// read.
+    #[serde(
+        default,
+        deserialize_with = "deserialize_known_payload",
+        skip_serializing_if = "Option::is_none"
+    )]
+    pub details: Option<EventPayload>,
+}
+
+impl StoredEvent {
+    pub(super) fn payload(&self) -> Option<EventPayload> {
+        self.details.clone().or_else(|| legacy::parse_event(&self.kind, &self.message))
+    }
+}
+
+fn deserialize_known_payload<'de, D: Deserializer<'de>>(input: D) -> Result<Option<EventPayload>, D::Error> {
+    Ok(EventPayload::deserialize(&Value::deserialize(input)?).ok())
 }
 
 /// The outage of a target, from its first failed probe until it is up again.
@@ -146,6 +206,9 @@ pub struct TargetOutage {
     /// started.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub was_out: bool,
+    /// Whether the outage ended without a recovery, because the target is no longer configured.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub removed: bool,
     /// Phrases that explain the times, such as why the address stayed in rotation or returned late.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
@@ -250,6 +313,32 @@ pub struct AuditSummary {
     pub done: bool,
     /// The first line of the outcome.
     pub outcome: String,
+    /// `None` in entries of earlier releases.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub details: Option<ChangeDetails>,
+}
+
+/// The parts of an audit log entry that readers of the history act on.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ChangeDetails {
+    /// The fleet member from which the change was replicated.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub server: Option<String>,
+    /// The node selector of an override, or empty.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub target: String,
+    /// `drain`, `down`, `up` or `clear` for an override, or empty.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub verdict: String,
+    /// The operator's reason, or empty.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub why: String,
+}
+
+/// Returns the fleet member from which the change in an audit log entry was replicated.
+pub fn replicating_server(entry: &Value) -> Option<&str> {
+    entry["server"].as_str().or_else(|| legacy::parse_origin_server(entry["from"].as_str()?))
 }
 
 impl AuditSummary {
@@ -260,6 +349,7 @@ impl AuditSummary {
         let text = |key: &str| {
             sanitize_line(entry[key].as_str().unwrap_or_default().lines().next().unwrap_or_default())
         };
+        let parameter = |key: &str| sanitize_line(entry["asked"][key].as_str().unwrap_or_default());
         (entry["what"] != "token").then(|| AuditSummary {
             who: text("who"),
             from: text("from"),
@@ -267,6 +357,31 @@ impl AuditSummary {
             parameters: sanitize_line(&format_request_parameters(entry)),
             done: entry["done"] == true,
             outcome: text("outcome"),
+            details: Some(ChangeDetails {
+                server: replicating_server(entry).map(sanitize_line),
+                target: entry["resolved"]["target"]
+                    .as_str()
+                    .map_or_else(|| parameter("target"), sanitize_line),
+                verdict: parameter("verdict"),
+                why: parameter("why"),
+            }),
+        })
+    }
+
+    /// Returns the summary as earlier releases store it, which is also how reports show it.
+    pub fn without_details(&self) -> AuditSummary {
+        AuditSummary { details: None, ..self.clone() }
+    }
+
+    pub(super) fn details(&self) -> ChangeDetails {
+        self.details.clone().unwrap_or_else(|| {
+            let [target, verdict, why] = legacy::parse_parameters(&self.parameters).map(str::to_owned);
+            ChangeDetails {
+                server: legacy::parse_origin_server(&self.from).map(str::to_owned),
+                target,
+                verdict,
+                why,
+            }
         })
     }
 }

@@ -17,9 +17,8 @@ use crate::topology::cluster::{ClusterId, OverrideKind};
 /// How long a failure report is kept for the snapshot that shows it. A verdict that changes no answer is
 /// published up to a second later.
 const FAILURE_RETENTION: Duration = Duration::from_secs(10);
-/// The note on an outage that ended without a recovery. Do not reword it: the dashboard recognizes such outages
-/// in stored history by this text.
-pub(super) const REMOVED_TARGET_NOTE: &str =
+/// The note on an outage that ended without a recovery.
+const REMOVED_TARGET_NOTE: &str =
     "the outage ended when the node was removed or its health check was changed";
 
 /// The pools whose nodes are served although they are down, by cluster and pool kind.
@@ -115,7 +114,7 @@ impl OutageTracker {
         self.detection_bounds = snapshot.plan.detection_deadlines();
         let removed = old.into_iter().filter_map(|tracker| tracker.outage).map(|mut outage| {
             outage.notes.push(REMOVED_TARGET_NOTE.into());
-            TargetOutage { up_ms: Some(time.unix_ms), ..outage }
+            TargetOutage { up_ms: Some(time.unix_ms), removed: true, ..outage }
         });
         removed.collect()
     }

@@ -14,6 +14,7 @@ use super::summary::IncidentSummary;
 use super::traffic_impact::{
     PhasedShift, ServerQueryWeight, ShiftPhase, TrafficImpact, mean_added_ms, mean_countries,
 };
+use crate::observability::event::EventPayload;
 
 /// Identical entries from different servers are treated as one event if they are within this many ms.
 const DEDUP_WINDOW_MS: u64 = 15_000;
@@ -150,6 +151,8 @@ pub struct ReportEvent {
     pub kind: String,
     /// The event's message.
     pub what: String,
+    #[serde(skip)]
+    pub(super) payload: Option<EventPayload>,
 }
 
 /// The outcome of a notification to a receiver.
@@ -186,8 +189,9 @@ impl IncidentReport {
         gaps.sort_by_key(|gap| gap.since);
         // A change that a server replicated to the others is reported once, by that server.
         let is_replicated = |change: &AuditSummary| {
-            let author = change.from.strip_prefix("server ");
-            change.done && logs.iter().any(|log| Some(&*log.name) == author && !log.entries.is_empty())
+            let author = change.details().server;
+            change.done
+                && logs.iter().any(|log| Some(&log.name) == author.as_ref() && !log.entries.is_empty())
         };
         let query_weights = weigh_servers(logs, &timelines, period);
         let failures = collect_node_failures(&timelines, period);
@@ -202,13 +206,15 @@ impl IncidentReport {
             failures,
             moves,
             changes: merge_entries(logs, period, |event| match event {
-                HistoryEvent::Change(change) if !is_replicated(change) => Some(AuditSummary::clone(change)),
+                HistoryEvent::Change(change) if !is_replicated(change) => Some(change.without_details()),
                 _ => None,
             }),
             events: merge_entries(logs, period, |event| match event {
-                HistoryEvent::Event { event_kind, what: message } => {
-                    Some(ReportEvent { kind: event_kind.clone(), what: message.clone() })
-                }
+                HistoryEvent::Event(event) => Some(ReportEvent {
+                    kind: event.kind.clone(),
+                    what: event.message.clone(),
+                    payload: event.payload(),
+                }),
                 _ => None,
             }),
             alerts: merge_entries(logs, period, |event| match event {

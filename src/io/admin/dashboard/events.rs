@@ -4,12 +4,14 @@
 use std::time::Duration;
 
 use maud::{Markup, html};
+use serde::Deserialize;
 use serde_json::Value;
 
 use super::format::{date_part, json_str, render_message, time_part};
 use super::graphs::is_override_of;
 use super::{DashboardData, render_heading};
 use steerdns_core::observability::alert::message::{format_rfc3339, parse_rfc3339};
+use steerdns_core::observability::event::EventPayload;
 use steerdns_core::observability::history::activity::{ActivityEvent, ActivitySubject};
 use steerdns_core::observability::history::period::saturating_millis;
 use steerdns_core::observability::status::ClusterStatus;
@@ -41,8 +43,8 @@ const REDUNDANT_ALERTS: [&str; 11] = [
 /// Returns whether an event reports a change of a node's health between `up`, `suspect` and `unknown`, which
 /// usually has no effect on answers.
 pub fn is_minor_verdict_change(event: &Value) -> bool {
-    let is_minor = |verdict: &Value| ["up", "suspect", "unknown"].contains(&json_str(verdict));
-    event["kind"] == "verdict" && is_minor(&event["from"]) && is_minor(&event["to"])
+    let is_minor = |verdict: &str| ["up", "suspect", "unknown"].contains(&verdict);
+    matches!(EventPayload::deserialize(event), Ok(EventPayload::Verdict { from, to, .. }) if is_minor(&from) && is_minor(&to))
 }
 
 /// Removes the digits from a failure cause, so that `no answer within 1883 ms` equals the same cause with
@@ -111,24 +113,15 @@ fn event_time_ms(event: &Value) -> u64 {
 /// form that events from the on-disk history also have. The message of an operator's override includes who
 /// set it and why.
 fn parse_event(event: &Value) -> ActivityEvent {
-    let text = |key: &str| json_str(&event[key]).to_owned();
+    // An oversized event has no details.
+    let payload = EventPayload::deserialize(event).ok();
     // Non-breaking spaces around an arrow.
     let mut message = json_str(&event["what"]).replace(" -> ", "\u{a0}→\u{a0}");
-    if event["kind"] == "override" && !json_str(&event["who"]).is_empty() {
-        message = format!("{message} (set by {}: {})", text("who"), text("why"));
+    if let Some(EventPayload::Override { who, why, .. }) = &payload {
+        message = format!("{message} (set by {who}: {why})");
     }
-    let subject = match json_str(&event["kind"]) {
-        "verdict" => ActivitySubject::Health {
-            cluster: text("cluster"),
-            node: text("node"),
-            to: text("to"),
-            cause: text("cause"),
-        },
-        "override" => ActivitySubject::from_override_target(event["target"].as_str()),
-        "alert" => ActivitySubject::Alert(text("alert")),
-        _ => ActivitySubject::Server,
-    };
-    ActivityEvent { ms: event_time_ms(event), kind: text("kind"), message, subject }
+    let subject = payload.map_or(ActivitySubject::Server, ActivitySubject::from_payload);
+    ActivityEvent { ms: event_time_ms(event), kind: json_str(&event["kind"]).into(), message, subject }
 }
 
 /// Returns whether the dashboard lists `event`. It omits alerts that repeat another event. The detail view of
@@ -137,8 +130,11 @@ fn is_listed(event: &ActivityEvent, cluster: Option<&ClusterStatus>) -> bool {
     match (&event.subject, cluster) {
         (ActivitySubject::Alert(name), _) if REDUNDANT_ALERTS.contains(&name.as_str()) => false,
         (_, None) => true,
-        (ActivitySubject::Health { cluster: name, .. }, Some(cluster)) => **name == *cluster.cluster,
+        (ActivitySubject::Cluster(name) | ActivitySubject::Health { cluster: name, .. }, Some(cluster)) => {
+            **name == *cluster.cluster
+        }
         (ActivitySubject::Override(selector), Some(cluster)) => is_override_of(selector, cluster, None),
+        // An alert or a drill can concern any number of clusters, so this is a search for the name.
         (_, Some(cluster)) => {
             let mut words = event.message.split(|c: char| !c.is_alphanumeric() && c != '-' && c != '_');
             ["start", "reload", "commit"].contains(&event.kind.as_str())

@@ -7,29 +7,18 @@ use super::{render_heading, render_state};
 use steerdns_core::observability::alert::git_sync::short_commit_id;
 use steerdns_core::observability::status::{FleetStatus, NameserverStatus};
 
-/// Returns the dashboard's label for a kind of state in which the fleet's nameservers disagree (an entry of
-/// [`FleetStatus::differ`]), such as `configuration` for `files`.
-fn difference_label(what: &str) -> &str {
-    match what {
-        "files" => "configuration",
-        "databases" => "GeoIP databases",
-        "verdicts" => "health status",
-        "records" => "dynamic records",
-        other => other,
-    }
-}
-
 /// Renders a row for each nameserver: whether it is reachable, has all changes, and runs the same
 /// configuration as this one. Unreachable nameservers come first.
 pub(super) fn render_fleet(fleet: &FleetStatus) -> Markup {
     let mut servers: Vec<(usize, &NameserverStatus)> = fleet.servers.iter().enumerate().collect();
     servers.sort_by_key(|(_, server)| server.heard);
     let has_regions = fleet.servers.iter().any(|server| !server.region.is_empty());
+    let fleet_differences = fleet.describe_differences();
     html! {
         (render_heading("Nameservers", "status"))
         @if let Some(reason) = &fleet.outside { p.refused { "This nameserver has not joined its fleet and is running standalone: " (render_message(reason)) } }
         @else if fleet.alone { p.refused { "This nameserver cannot reach any other fleet member and is relying on its own health checks." } }
-        @if !fleet.differ.is_empty() { p.excess { "Out of sync: " (fleet.differ.iter().map(|what| difference_label(what)).collect::<Vec<_>>().join(", ")) "." } }
+        @if !fleet_differences.is_empty() { p.excess { "Out of sync: " (fleet_differences.join(", ")) "." } }
         @if let Some(local) = fleet.servers.first() {
             table.rows {
                 thead { tr { th scope="col" { "Nameserver" } th scope="col" { "State" } @if has_regions { th.region scope="col" { "Probe region" } } th scope="col" { "Version" } th scope="col" { "Synchronization" } } }
@@ -47,7 +36,7 @@ pub(super) fn render_fleet(fleet: &FleetStatus) -> Markup {
                         @if has_regions { td.region { (server.region) } }
                         td { (server.version) @if let Some(commit) = &server.commit { " " span.quiet { "commit " code { (short_commit_id(commit)) } } } }
                         td {
-                            @if index == 0 { span.quiet { "this nameserver" } }
+                            @if index == 0 { span.quiet { "this nameserver" } @if let Some(overrides) = describe_local_overrides(server) { ", " span.excess { (overrides) } } }
                             @else if !differences.is_empty() { span.excess { (differences.join(", ")) } }
                             @else if server.heard { "in sync" }
                             @else { span.quiet { "unknown" } }
@@ -80,8 +69,14 @@ fn list_differences(server: &NameserverStatus, local: &NameserverStatus, fleet: 
         let is_significant = matches!(what, "files" | "databases")
             || server.heard && fleet.differ.iter().any(|differing| differing == what);
         if is_significant && !theirs.is_empty() && theirs != ours {
-            differences.push(format!("different {}", difference_label(what)));
+            differences.push(format!("different {}", FleetStatus::difference_label(what)));
         }
     }
+    differences.extend(describe_local_overrides(server));
     differences
+}
+
+fn describe_local_overrides(server: &NameserverStatus) -> Option<String> {
+    let count = server.local_overrides as u64;
+    (count > 0).then(|| format_count(count, "local override", "local overrides"))
 }

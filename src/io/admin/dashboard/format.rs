@@ -12,11 +12,6 @@ pub(super) fn json_str(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
 
-/// Iterates over the elements of a JSON array. Yields nothing for any other type.
-pub(super) fn json_items(value: &Value) -> impl Iterator<Item = &Value> {
-    value.as_array().into_iter().flatten()
-}
-
 /// Renders a shell command. It wraps only at spaces, never inside a flag such as `--for`.
 pub(super) fn render_command(line: &str) -> Markup {
     html! { code { @for (index, arg) in line.split(' ').enumerate() { @if index > 0 { " " } span.word { (arg) } } } }

@@ -57,6 +57,7 @@ use self::format::{format_count, format_duration, render_message, time_part};
 use crate::admin::responses::DrillStatus;
 use steerdns_core::authority::impact::coverage_map::CoverageMap;
 use steerdns_core::observability::alert::git_sync::short_commit_id;
+use steerdns_core::observability::explain::AnswerExplanation;
 use steerdns_core::observability::status::ServerStatus;
 use steerdns_core::topology::geo::embedded::BuiltinTable;
 
@@ -84,7 +85,7 @@ pub struct DashboardData {
     /// `/map`
     pub map: Result<CoverageMap, String>,
     /// `/explain`, or `None` if no name was entered.
-    pub explanation: Option<Result<Value, String>>,
+    pub explanation: Option<Result<AnswerExplanation, String>>,
     /// `/events`, oldest first.
     pub events: Vec<Value>,
     /// `/series` and `/history`

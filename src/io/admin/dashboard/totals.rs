@@ -58,7 +58,7 @@ pub(super) fn render_totals(data: &DashboardData) -> Markup {
                 div {
                     dt { "Reachable nameservers" }
                     (render_ratio(fleet.servers.iter().filter(|server| server.heard).count(), fleet.servers.len()))
-                    dd.small { a href="#fleet" { @if fleet.differ.is_empty() { "View nameservers" } @else { "Out of sync" } } }
+                    dd.small { a href="#fleet" { @if fleet.describe_differences().is_empty() { "View nameservers" } @else { "Out of sync" } } }
                 }
             }
         }

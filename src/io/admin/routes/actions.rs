@@ -52,8 +52,7 @@ struct FormRejection {
     error: ApiError,
     /// Whether the form contained a valid `operate` token, which also permits reading.
     is_authorized: bool,
-    /// Whether the server's state does not allow the change, as opposed to the form being invalid.
-    is_conflict: bool,
+    needs_confirmation: bool,
 }
 
 /// Returns the routes of the dashboard's drain and clear form. `permits` limits how many slow requests run
@@ -123,7 +122,7 @@ async fn post_action(
         }
         Err(rejection) => rejection,
     };
-    let FormRejection { mut error, is_authorized, is_conflict } = rejection;
+    let FormRejection { mut error, is_authorized, needs_confirmation } = rejection;
     // Comparing the reason with the real tokens would let a client test guesses without the rate limit.
     if !is_authorized && may_contain_token(&form.reason) {
         form.reason.clear();
@@ -137,7 +136,7 @@ async fn post_action(
         false => None,
     };
     let Some(preview) = preview else { return Ok(error_response(&form, &error)) };
-    let message = match is_conflict && preview.removes_last_node && !form.is_confirmed {
+    let message = match needs_confirmation && preview.removes_last_node {
         true => "a service would lose its last healthy node; review the effect and confirm again",
         false => error.detail.as_str(),
     };
@@ -159,11 +158,11 @@ async fn submit_form(
     let operator = origin.authorize(backend, token).map_err(|error| FormRejection {
         error,
         is_authorized: false,
-        is_conflict: false,
+        needs_confirmation: false,
     })?;
     if is_token_in_reason {
         let error = ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "the reason must not contain the token");
-        return Err(FormRejection { error, is_authorized: true, is_conflict: false });
+        return Err(FormRejection { error, is_authorized: true, needs_confirmation: false });
     }
     let (outcome, is_saved) =
         match execute_override_with_reason(operator, Arc::clone(backend), to_api_params(form)).await {
@@ -172,8 +171,8 @@ async fn submit_form(
             // The change is in effect, although it could not be written to disk.
             Err(error) if error.kind == AdminErrorKind::Storage => (error.message, false),
             Err(error) => {
-                let is_conflict = error.kind == AdminErrorKind::Conflict;
-                return Err(FormRejection { error: error.into(), is_authorized: true, is_conflict });
+                let needs_confirmation = error.kind == AdminErrorKind::Unconfirmed;
+                return Err(FormRejection { error: error.into(), is_authorized: true, needs_confirmation });
             }
         };
     Ok(ActionResult { action: form.action, target: form.target.clone(), outcome, is_saved })

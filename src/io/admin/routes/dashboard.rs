@@ -7,7 +7,6 @@ use axum::extract::{RawQuery, State};
 use axum::http::header;
 use axum::response::{IntoResponse, Json, Response};
 use axum::routing::get;
-use serde_json::Value;
 use tokio::sync::Semaphore;
 
 use super::query_param;
@@ -24,6 +23,7 @@ use crate::admin::requests::MapRequest;
 use crate::clock::unix_now;
 use steerdns_core::authority::impact::coverage_map::CoverageMap;
 use steerdns_core::observability::alert::message::format_rfc3339;
+use steerdns_core::observability::explain::AnswerExplanation;
 
 /// Returns the dashboard routes. `disk_permits` limits how many requests read the disk concurrently.
 pub(super) fn routes(disk_permits: &Arc<Semaphore>) -> Router<SharedBackend> {
@@ -62,7 +62,7 @@ async fn get_dashboard(
     let drill = backend.poll_drill(None).await.ok();
     let data = run_with_permit(&disk_permits, move || {
         let has_lookup = !params.get("name").is_empty() && !params.is_periodic;
-        let explanation = has_lookup.then(|| explain_as_json(&backend, &params));
+        let explanation = has_lookup.then(|| explain_lookup(&backend, &params));
         let events = backend.events().recent_events(MAX_DASHBOARD_EVENTS);
         Ok(DashboardData {
             map: backend.routing_map(&params.map_request()).map_err(|error| error.message),
@@ -89,8 +89,7 @@ async fn get_dashboard(
 }
 
 /// Returns what `/explain` responds for the name entered on the dashboard, or the error message to show.
-fn explain_as_json(backend: &SharedBackend, params: &DashboardParams) -> Result<Value, String> {
+fn explain_lookup(backend: &SharedBackend, params: &DashboardParams) -> Result<AnswerExplanation, String> {
     let request = ExplainRequest::from_query_string(&params.explain_query())?;
-    let explanation = backend.explain(&request).map_err(|error| error.message)?;
-    Ok(serde_json::from_str(&request.format_explanation(&explanation)).unwrap_or_default())
+    backend.explain(&request).map_err(|error| error.message)
 }

@@ -1,8 +1,10 @@
 //! The incident report's table of the events that have no section of their own.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 
-use super::{ReportSectionBuilder, format_count, format_duration_ms};
+use super::{ReportSectionBuilder, format_duration_ms};
+use crate::authority::publisher::changes::MembershipEvent;
+use crate::observability::event::{EventPayload, describe_inventory_change};
 use crate::observability::history::document::ReportSection;
 use crate::observability::history::report::{MergedEntry, ReportEvent};
 
@@ -30,15 +32,15 @@ impl ReportSectionBuilder<'_> {
 fn group_events(events: &[MergedEntry<ReportEvent>]) -> Vec<EventGroup<'_>> {
     let (mut groups, mut latest): (Vec<EventGroup<'_>>, HashMap<&str, usize>) = Default::default();
     for entry in events {
-        if let Some((subject, _)) = parse_inventory_change(&entry.content) {
+        if let Some(change) = inventory_change(&entry.content) {
             let is_recent = |index: &usize| {
                 entry.at.0.saturating_sub(groups[*index][0].at.0) <= INVENTORY_MERGE_WINDOW_MS
             };
-            if let Some(index) = latest.get(subject).copied().filter(is_recent) {
+            if let Some(index) = latest.get(&*change.cluster).copied().filter(is_recent) {
                 groups[index].push(entry);
                 continue;
             }
-            latest.insert(subject, groups.len());
+            latest.insert(&change.cluster, groups.len());
         }
         groups.push(vec![entry]);
     }
@@ -50,49 +52,53 @@ fn group_events(events: &[MergedEntry<ReportEvent>]) -> Vec<EventGroup<'_>> {
 /// removed within 25.0 s`.
 fn describe_events(group: &[&MergedEntry<ReportEvent>]) -> String {
     let (first, last) = (group[0], group[group.len() - 1]);
-    let Some((subject, _)) = parse_inventory_change(&first.content).filter(|_| group.len() > 1) else {
+    let Some(first_change) = inventory_change(&first.content).filter(|_| group.len() > 1) else {
         return first.content.what.clone();
     };
     // Each server of a fleet logs the same nodes, but not always in the same steps.
-    let mut totals: BTreeMap<&str, HashMap<&str, usize>> = BTreeMap::new();
+    let mut by_server: HashMap<&str, [usize; 4]> = HashMap::new();
     for entry in group {
-        let changes = parse_inventory_change(&entry.content).map(|(_, changes)| changes);
-        for (count, change) in changes.unwrap_or_default() {
-            for server in &entry.servers {
-                let total = totals.entry(change).or_default().entry(server.as_str()).or_default();
-                *total = total.saturating_add(count);
-            }
+        let counts = inventory_change(&entry.content).map(node_counts).unwrap_or_default();
+        for server in &entry.servers {
+            let totals = by_server.entry(server).or_default();
+            *totals = std::array::from_fn(|index| totals[index].saturating_add(counts[index]));
         }
     }
-    let parts = totals.into_iter().map(|(change, by_server)| {
-        format!("{} {change}", format_count(by_server.into_values().max().unwrap_or(0), "node"))
-    });
+    let [added, draining, retained, removed] =
+        std::array::from_fn(|index| by_server.values().map(|totals| totals[index]).max().unwrap_or(0));
+    let total = MembershipEvent { cluster: first_change.cluster.clone(), added, draining, retained, removed };
     let duration = format_duration_ms(last.at.0.saturating_sub(first.at.0));
-    format!("{subject}: {} within {duration}", parts.collect::<Vec<_>>().join(", "))
+    format!("{} within {duration}", describe_inventory_change(&total))
 }
 
-/// Splits a message such as `inventory of cluster sin: 2 nodes added, 1 node draining` into the text before
-/// the colon, and the number of nodes for each kind of change. Returns `None` for any other event.
-fn parse_inventory_change(event: &ReportEvent) -> Option<(&str, Vec<(usize, &str)>)> {
-    let (subject, changes) = event.what.split_once(": ").filter(|_| event.kind == "inventory")?;
-    let changes = changes.split(", ").map(|part| {
-        let mut words = part.splitn(3, ' ');
-        Some((words.next()?.parse::<usize>().ok()?, words.nth(1)?))
-    });
-    Some((subject, changes.collect::<Option<Vec<_>>>()?))
+/// Returns the change if `event` is about nodes that joined or left a cluster's inventory.
+fn inventory_change(event: &ReportEvent) -> Option<&MembershipEvent> {
+    match &event.payload {
+        Some(EventPayload::Inventory(change)) if node_counts(change) != [0; 4] => Some(change),
+        _ => None,
+    }
+}
+
+fn node_counts(change: &MembershipEvent) -> [usize; 4] {
+    [change.added, change.draining, change.retained, change.removed]
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::observability::history::period::WallTime;
+    use crate::observability::legacy;
 
     #[test]
     fn steps_of_a_scale_down_share_a_row_and_count_once_in_a_fleet() {
-        let event = |seconds: u64, server: &str, change: &str| MergedEntry {
-            at: WallTime(seconds * 1000),
-            content: ReportEvent { kind: "inventory".into(), what: format!("inventory of cluster {change}") },
-            servers: [server.to_owned()].into(),
+        let event = |seconds: u64, server: &str, change: &str| {
+            let what = format!("inventory of cluster {change}");
+            let payload = legacy::parse_event("inventory", &what);
+            MergedEntry {
+                at: WallTime(seconds * 1000),
+                content: ReportEvent { kind: "inventory".into(), what, payload },
+                servers: [server.to_owned()].into(),
+            }
         };
         let events = [
             event(0, "ns1", "sin: 2 nodes draining, 1 node removed"),

@@ -1,0 +1,98 @@
+//! Writes the log line of an event. Its target and fields are a released interface.
+
+use steerdns_core::authority::publisher::changes::MembershipEvent;
+use steerdns_core::observability::alert::notification::AlertEvent;
+use steerdns_core::observability::event::{
+    CommitAction, EventPayload, EventTarget, EvictionEventStep, RejectionOccasion,
+};
+
+pub(super) fn log_event(payload: &EventPayload) {
+    let message = payload.summary();
+    match payload {
+        EventPayload::Verdict {
+            target: EventTarget { cluster, node, address, check }, to, cause, ..
+        } => {
+            tracing::info!(
+                target: "steerdns::server::telling",
+                %cluster, %node, %address, %check, verdict = %to, %cause, "{message}"
+            );
+        }
+        EventPayload::Certificate { target, days_left: days, expires_within } => {
+            let EventTarget { cluster, node, address, check } = target;
+            if expires_within.is_some() {
+                tracing::warn!(target: "steerdns::server::telling", %cluster, %node, %address, %check, days, "{message}");
+            } else {
+                tracing::info!(target: "steerdns::server::telling", %cluster, %node, %address, %check, days, "{message}");
+            }
+        }
+        EventPayload::Service { service, family, others, down: true, .. } => {
+            tracing::error!(target: "steerdns::server::telling", %service, family, others, "{message}");
+        }
+        EventPayload::Service { service, family, others, .. } => {
+            tracing::info!(target: "steerdns::server::telling", %service, family, others, "{message}");
+        }
+        EventPayload::Isolation { is_suspected: true, family, failed_targets, failing_canaries, .. } => {
+            let (fallen, targets) = (failed_targets.count, failed_targets.total);
+            let (canaries, of) = (failing_canaries.count, failing_canaries.total);
+            tracing::error!(target: "steerdns::server::telling", family, fallen, targets, canaries, of, "{message}");
+        }
+        EventPayload::Isolation { family, .. } => {
+            tracing::warn!(target: "steerdns::server::telling", family, "{message}");
+        }
+        EventPayload::Override { target: nodes, verdict, who, why, .. } => {
+            tracing::warn!(target: "steerdns::server::overrides", %nodes, %verdict, %who, %why, "{message}");
+        }
+        EventPayload::Failback { cluster, .. } => {
+            tracing::warn!(target: "steerdns::server::failback", %cluster, "{message}");
+        }
+        EventPayload::Reload { has_removals: true, .. } => {
+            tracing::warn!(target: "steerdns::server::reloading", "{message}");
+        }
+        EventPayload::Reload { .. } => tracing::info!(target: "steerdns::server::reloading", "{message}"),
+        EventPayload::Rejected { commit: Some(commit), .. } => {
+            tracing::error!(target: "steerdns::server::following", %commit, "{message}");
+        }
+        EventPayload::Rejected { occasion: RejectionOccasion::Reload { .. }, .. } => {
+            tracing::error!(target: "steerdns::server::reloading", "{message}");
+        }
+        EventPayload::Commit { commit, action } => match action {
+            CommitAction::Activated => {
+                tracing::info!(target: "steerdns::server::following", %commit, "{message}")
+            }
+            CommitAction::Pinned { who, why } => {
+                tracing::warn!(target: "steerdns::server::rollback", %commit, %who, %why, "{message}");
+            }
+            CommitAction::Unpinned { who } => {
+                tracing::warn!(target: "steerdns::server::rollback", %commit, %who, "{message}");
+            }
+        },
+        EventPayload::Alert { alert, event, group, .. } => match event {
+            AlertEvent::Fired => {
+                tracing::warn!(target: "steerdns::server::alerting", alert, %group, "alert firing: {message}");
+            }
+            AlertEvent::Repeated => {
+                tracing::warn!(target: "steerdns::server::alerting", alert, %group, "alert still firing: {message}");
+            }
+            AlertEvent::Resolved => {
+                tracing::info!(target: "steerdns::server::alerting", alert, %group, "alert {message}");
+            }
+        },
+        EventPayload::Eviction { hook, cluster, node, step, .. } => match step {
+            EvictionEventStep::Failed => {
+                tracing::error!(target: "steerdns::server::eviction", %hook, %cluster, %node, "{message}");
+            }
+            EvictionEventStep::Postponed | EvictionEventStep::Retrying => {
+                tracing::warn!(target: "steerdns::server::eviction", %hook, %cluster, %node, "{message}");
+            }
+            _ => tracing::info!(target: "steerdns::server::eviction", %hook, %cluster, %node, "{message}"),
+        },
+        EventPayload::Inventory(MembershipEvent { cluster, added, draining, retained, removed }) => {
+            tracing::info!(target: "steerdns::server::inventory", %cluster, added, draining, retained, removed, "{message}");
+        }
+        EventPayload::Drill { kill, who, .. } => {
+            tracing::warn!(target: "steerdns::server::drilling", %kill, %who, "{message}");
+        }
+        // Startup is logged in more detail, before these events are published.
+        EventPayload::Start { .. } | EventPayload::Rejected { .. } | EventPayload::Lost => {}
+    }
+}
