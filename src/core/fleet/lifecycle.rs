@@ -100,6 +100,12 @@ impl Lifecycle {
         }
     }
 
+    /// Returns whether the old process of a handover still answers, possibly with nodes that this one has removed.
+    /// Evictions must wait.
+    pub fn is_taking_over(&self) -> bool {
+        matches!(self.phase, ServerPhase::TakingOver { .. })
+    }
+
     /// Returns whether the server has received a signal to stop.
     pub fn is_shutting_down(&self) -> bool {
         self.phase == ServerPhase::ShuttingDown

@@ -134,7 +134,9 @@ impl EvictionRunner {
         if let Some(FinishedAttempt { key, claim_id, result }) = finished {
             events.extend(self.manager.finish_attempt(&key, claim_id, result, now));
         }
-        events.extend(self.manager.update(&snapshot, &inputs.eviction_hooks, fleet, now));
+        if !self.context.stats.state.readiness.lifecycle().is_taking_over() {
+            events.extend(self.manager.update(&snapshot, &inputs.eviction_hooks, fleet, now));
+        }
         self.share_claims();
         if let Some(fleet) = self.fleet.get() {
             fleet.update(|member, time| member.publish_rotation_report(self.manager.rotation_report(), time));
