@@ -30,3 +30,7 @@ pub enum GossipPriority {
     /// Ahead of the gossip backlog: pushed directly to connected servers.
     Immediate,
 }
+
+pub(super) fn to_json(value: &impl serde::Serialize) -> String {
+    serde_json::to_string(value).unwrap_or_default()
+}

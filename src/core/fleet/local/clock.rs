@@ -16,10 +16,12 @@ const RESERVED_STAMPS: u64 = 1_000_000;
 const MAX_REPORTED_CLOCK: u64 = u64::MAX / 2;
 
 /// If the wall clock was set back, continues from the `stored` clock, and skips the stamps that were issued after
-/// it was saved.
+/// it was saved. Two runs that start from the same `stored` clock must still differ, or peers could not report that
+/// the second one is behind.
 pub(super) fn initial_clock(stored: u64, time: CurrentTime) -> u64 {
-    let margin = u64::try_from(2 * PERSIST_INTERVAL.as_micros()).unwrap_or(u64::MAX);
-    if time.unix_micros() >= stored { time.unix_micros() } else { stored.saturating_add(margin) }
+    let margin = 2 * PERSIST_INTERVAL.as_secs() * 1_000_000;
+    let now = time.unix_micros();
+    if now >= stored { now } else { stored.saturating_add(margin + now % margin) }
 }
 
 impl LocalMember {

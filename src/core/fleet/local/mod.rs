@@ -27,7 +27,7 @@ use self::published::PublishedValues;
 use self::sync_state::StoredFleetSync;
 use self::votes::PublishedVotes;
 use super::command_store::CommandStore;
-use super::gossip_entry::{GossipEntry, GossipPriority};
+use super::gossip_entry::{GossipEntry, GossipPriority, to_json};
 use super::key_election::KeyElectionResult;
 use super::member_state::{LINKS_KEY, MemberSummary, split_gossip_key};
 use super::members::{CERTIFICATE_KEY, FleetMember, HEARTBEAT_KEY, MemberTable};
@@ -333,8 +333,4 @@ impl LocalMember {
             upgraded: upgraded.clone(),
         }));
     }
-}
-
-fn to_json(value: &impl Serialize) -> String {
-    serde_json::to_string(value).unwrap_or_default()
 }

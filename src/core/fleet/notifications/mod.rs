@@ -80,6 +80,8 @@ pub struct AlertDeduplicator {
     peers: PeerDeliveries,
     incidents: IncidentKeys,
     takeover: TakeoverTimer,
+    /// The groups whose open incidents have this server's own key. They keep it if the server then joins a fleet.
+    standalone_groups: HashSet<Arc<str>>,
 }
 
 /// A notification that is waiting for this server's turn.
@@ -136,6 +138,7 @@ impl AlertDeduplicator {
             peers: PeerDeliveries::default(),
             incidents: IncidentKeys::from_stored(incidents),
             takeover: TakeoverTimer::default(),
+            standalone_groups: HashSet::new(),
         }
     }
 
@@ -165,9 +168,17 @@ impl AlertDeduplicator {
     ) -> DispatchActions {
         let (mut actions, mut resolved) = (DispatchActions::default(), HashSet::new());
         for notification in due.into_iter().map(Arc::new) {
-            let is_fleet_incident = reports.is_some() && !notification.kind.is_server_local()
+            let group = &notification.group.name;
+            let is_fleet_incident = reports.is_some()
+                && !notification.kind.is_server_local()
+                && !self.standalone_groups.contains(group)
                 || self.incidents.has_group(&notification);
             if !is_fleet_incident {
+                if notification.firing == 0 {
+                    self.standalone_groups.remove(group);
+                } else if reports.is_none() {
+                    self.standalone_groups.insert(Arc::clone(group));
+                }
                 queues.broadcast(notification);
                 continue;
             }

@@ -10,6 +10,7 @@ use super::log::{
 };
 use super::peer_deliveries::PeerDeliveries;
 use super::{NotifierQueues, QueueRevisions, QueuedNotifications, legacy};
+use crate::fleet::gossip_entry::to_json;
 use crate::observability::alert::incident_keys::IncidentKeys;
 use crate::observability::alert::notification::{AlertEvent, Notification};
 
@@ -46,11 +47,6 @@ pub(super) struct SentNotification {
 /// number `number`. Keys are reused cyclically.
 fn notice_key(number: u64) -> String {
     format!("{NOTIFICATION_KEY_PREFIX}{}", number % MAX_NOTICES)
-}
-
-/// Serializes `value`, or returns an empty string if that fails.
-fn to_json(value: &impl serde::Serialize) -> String {
-    serde_json::to_string(value).unwrap_or_default()
 }
 
 impl NotificationLog {
