@@ -1,7 +1,7 @@
-//! Runs whole fleets in virtual time, with overlapping faults and operator actions.
+//! Runs whole fleets in virtual time, with overlapping faults, operator actions and autoscaling.
 //!
 //! The members are the production state machines of `core`. Only what surrounds them is simulated: sockets, disks,
-//! clocks, probes, signatures, and the gossip engine, which `tests/core/fleet.rs` covers.
+//! clocks, probes, an inventory, eviction hooks, signatures, and the gossip engine, which `tests/core/fleet.rs` covers.
 //!
 //! `STEERDNS_SEEDS=20000` runs more seeds, and `STEERDNS_FIRST_SEED` reproduces a failure.
 
@@ -11,7 +11,10 @@ mod gossip;
 mod invariants;
 mod process;
 mod receivers;
+mod restarts;
 mod simulation;
+mod site;
+mod site_invariants;
 
 use self::simulation::Simulation;
 
